@@ -32,7 +32,7 @@ const shareCount = peerCount * counterCount
  * peer's writer ID.
  */
 const probeCounterCount = 1_000
-/** How long to wait for the peers' logs to drop their copies of the initial writes. */
+/** How long to wait after the initial writes, which each peer's log retains for a while, before measuring. */
 const logCleanupDelayMs = args.quick ? 500 : 5_000
 const timeoutMs = 60_000
 

@@ -24,7 +24,7 @@ const roundDurationMs = args.quick ? 300 : 1_000
 const inflight = 256
 /** Number of entities that the throughput runs call, round-robin. */
 const busyEntityCount = 1_000
-/** A cluster grows to this many hosts, and then loses one in each round. */
+/** The number of hosts that a cluster grows to. After that, each repetition kills one host. */
 const maxHosts = repetitions + 3
 const placedEntityCount = 4_000
 const takeoverEntityCount = 100

@@ -51,7 +51,8 @@ async function measure(pids: readonly number[], waitMs = warmUpDelayMs): Promise
   const after = pids.map(readProcessUsage)
   const cpu = after.map(({ cpuMs }, i) => (cpuMs - (before[i]?.cpuMs ?? NaN)) / (seconds * 10))
   const memory = after.map(({ privateBytes }) => privateBytes / 1e6)
-  // Any processes after the first `count` are servers, such as NATS. Divide their cost among the others.
+  // The first `count` processes are cluster members, and any others are servers, such as NATS. Divide the servers' cost
+  // among the members.
   const share = (values: number[]): number[] => {
     const servers = values.slice(count).reduce((sum, value) => sum + value, 0)
     return values.slice(0, count).map((value) => value + servers / count)

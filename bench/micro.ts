@@ -1,6 +1,6 @@
 /**
- * Runs microbenchmarks of individual protocol components. Each round uses a new process, because V8 optimizes
- * differently in each one. The arguments are the first words of the names in `lib/parts.ts`.
+ * Runs microbenchmarks of individual protocol components. Each repetition uses a new process, because V8 optimizes
+ * differently in each one. To select microbenchmarks, pass the first word of their names in `lib/parts.ts`.
  *
  * ```
  * node --import tsx bench/micro.ts [codec value …]

@@ -127,8 +127,8 @@ async function measureIdle({ name, url, producer, worker }: SystemUnderTest): Pr
 }
 
 /**
- * Starts a worker that is running a job, and an idle one. Returns a function that kills the first and measures the
- * recovery.
+ * Starts two workers: one that is running a job, and an idle one. Returns a function that kills the busy worker, and
+ * measures how long it takes until the idle worker restarts the job.
  */
 async function prepareRecovery(name: Name): Promise<() => Promise<void>> {
   const url = await server.createDatabase()

@@ -81,8 +81,8 @@ async function compareCosts(writers: number): Promise<MetricResult[]> {
 }
 
 /**
- * Measures the initial sync time for 100,000 keys and for as many map entries, alternately. `ratios` has the ratio of
- * the two times in each round.
+ * Measures the initial sync time of 100,000 per-peer keys and of 100,000 map entries, in alternating order. `ratios`
+ * compares the two times for each repetition.
  */
 async function measureInitialSyncs(
   fullRounds: number,

@@ -104,8 +104,8 @@ async function measureStall({ clients, servers }: Deployment): Promise<RoundResu
 }
 
 /**
- * Adds a server, whose client should receive no old packets. Then kills it, and immediately calls `fetchSockets` on
- * another server.
+ * Measures a server crash. Adds a server, and counts the earlier packets that its client receives, which should be
+ * none. Then kills that server, and immediately calls `fetchSockets` on another one.
  */
 async function measureCrash({ servers, add }: Deployment): Promise<RoundResults<'old' | 'ms' | 'failed'>> {
   await servers[0]!.call('tick', 20)

@@ -117,7 +117,7 @@ for (const size of [8, 32].filter((each) => args.runsPart(`warm-${each}`))) {
   results.push({ id: `warm-${size}`, name: `a value until the last of ${size} knows`, unit: 'ms', ...columns('set') })
 }
 if (args.runsPart('apart-8')) {
-  // Skip the warm-up, because 2,000 values would still be in Serf's queue during the rounds.
+  // Skip the warm-up, because Serf would still have the 2,000 warm-up values queued during the measurement.
   const columns = await runInterleaved(
     args,
     {

@@ -100,8 +100,8 @@ t.test('the shared memory example of the original README runs unchanged', async 
   const { code, first } = await original('p2p', 8)
   const script = new Script(t, await scriptFile(t, code))
   const writer = `127.0.0.1:${first + 1}`
-  // Only four peers connect to the writer, because each peer's seed is the next port, and nothing listens on the last
-  // one.
+  // Only four peers connect to the writer. Each peer uses the next port as its seed, and the chain ends at a port that
+  // nothing listens on.
   const wanted = [2, 3, 4, 5]
     .map((i) => `127.0.0.1:${first + i}`)
     .flatMap((peer) => [

@@ -45,7 +45,7 @@ const commands = {
   waitForEcho: () => brokers[0]?.waitForServices(['bench']),
 
   /**
-   * Returns how many other nodes the least-informed node in this process knows, and the time of the last membership
+   * Returns the lowest count of other known nodes among the nodes in this process, and the time of the last membership
    * change.
    */
   known: () => ({

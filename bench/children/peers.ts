@@ -50,8 +50,7 @@ const commands = {
   },
 
   /**
-   * Returns how many live peers the least-informed peer in this process knows, and the time of the last membership
-   * change.
+   * Returns the lowest count of live peers among the peers in this process, and the time of the last membership change.
    */
   known(): { fewest: number; lastChange: number } {
     return { fewest: Math.min(...members.map(({ peer }) => peer.livePeers().length)), lastChange }

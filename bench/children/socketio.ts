@@ -65,7 +65,7 @@ const commands = {
   knows: (count: number): Promise<void> =>
     until('all servers are known', async () => (await io.of('/').adapter.serverCount()) === count, 20_000),
 
-  /** Connects `each` clients to every server. */
+  /** Connects clients to all servers. `each` is the number of clients per server. */
   async connect(ports: number[], each: number): Promise<void> {
     for (const port of ports) for (let i = 0; i < each; i++) counts.push(await countPackets(port))
   },

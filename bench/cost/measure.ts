@@ -35,7 +35,8 @@ const deterministicV8Flags = [
   '--initial-old-space-size=1024',
   '--no-incremental-marking',
   '--no-short-builtin-calls',
-  // V8 bases pretenuring on the timing of a few early collections, which can change a count by up to 7%.
+  // Disable pretenuring (allocating directly in the old generation). V8 decides on it from the timing of a few early
+  // garbage collections, which can change an instruction count by up to 7%.
   '--no-allocation-site-pretenuring',
 ]
 

@@ -21,8 +21,8 @@ export interface CostRow {
 }
 
 /**
- * Compares the mean cost of each metric in the two versions. A metric fails if it has no limit or its count is missing
- * or zero, so that broken instrumentation can't pass.
+ * Compares each metric's mean cost in the current source with the baseline release. A metric also fails if it has no
+ * limit, or if its count is missing or zero, so that broken instrumentation can't pass.
  */
 export function compareCosts(measurement: Measurement, ceilings: Counts = {}): CostRow[] {
   return Object.keys({ ...ceilings, ...measurement.present[0] }).map((quantity) => {

@@ -58,8 +58,8 @@ export const workloads: Readonly<Record<string, Workload>> = {
     v8Flags: ['--no-opt'],
     prepare: prepareIdle,
   },
-  // Use many random seeds. With about a third of them, a new observer opens one extra connection, and each such run
-  // would shift a mean of only four by 5%.
+  // Average over many random seeds. In about a third of the runs, a peer that starts monitoring heartbeats opens one
+  // extra connection. With only four seeds, each such run would shift the mean by 5%.
   joining: { kind: 'traffic', description: 'a newcomer joins 24 settled peers', seeds: 20, count: measureJoinTraffic },
   forming: { kind: 'traffic', description: '32 peers start together', count: measureFormationTraffic },
   resting: { kind: 'traffic', description: 'a second of one of 8 idle peers', count: measureIdleTraffic },

@@ -17,8 +17,8 @@ export const directorySizes = (parent: string): Record<string, number> =>
   Object.fromEntries(directories.map((name) => [`${name} directory`, directoryBytes(join(parent, name))]))
 
 /**
- * Returns a directory's size limit. docs/persistence.md tells users to allow three times their data size per process,
- * and there is extra slack because small files aren't compacted.
+ * Returns a directory's size limit: three times the data size per process, as docs/persistence.md tells users to allow.
+ * The limit includes some slack, because small files aren't compacted.
  */
 export function maxDirectoryBytes(name: Directory, compactedBytes: number): number {
   const processes = processDirectories.filter((each) => each === name).length

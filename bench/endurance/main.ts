@@ -70,7 +70,9 @@ function reportDifference(difference: string): void {
 }
 
 /**
- * Starts a process. As soon as it has joined, checks that its copies of the tables named in `settled` match the model.
+ * Starts a process. As soon as it has joined, checks its copies of some tables against the model.
+ *
+ * @param settled the names of the tables to check, which are no longer being modified
  */
 async function start(
   port: number | undefined,
@@ -126,8 +128,8 @@ async function end(member: Member, operations: Operation[], isKill: boolean): Pr
     member.child.signal('SIGKILL')
     await executing
   } else {
-    // A process that is shutting down starts no calls or jobs. It also only changes data that no other process writes,
-    // because its writes happen after the others have finished this step, which the model doesn't account for.
+    // A process that is shutting down starts no calls or jobs, and avoids data that other processes also write. Its
+    // writes happen after the other processes have finished this step, and the model can't represent that order.
     const isOwn = (each: Operation): boolean =>
       each.kind === 'say' || each.kind === 'add' || ('table' in each && each.table.startsWith('keys'))
     await execute(member, operations.filter(isOwn), 'stop')
@@ -144,7 +146,7 @@ function readJournal(): void {
   }
 }
 
-/** Waits until all processes agree with the model, and reports what still differs after `settleTimeoutMs`. */
+/** Waits until all processes agree with the model, and reports what still differs after `convergenceTimeoutMs`. */
 async function waitForConvergence(shared: string[], ended?: Member, killed?: Member): Promise<void> {
   const writers = ended === undefined ? live : [...live, ended]
   const names = [...shared, ...writers.map(({ name }) => `keys ${name}`)]
@@ -175,8 +177,8 @@ async function waitForConvergence(shared: string[], ended?: Member, killed?: Mem
 }
 
 /**
- * Runs the steps of one round. If a process was terminated in the previous round (`before`), this round replaces it.
- * Otherwise, it may terminate a process, and returns that one.
+ * Runs one round of the soak test. If the previous round terminated a process (`before`), this round starts a
+ * replacement. Otherwise, it may terminate a process, which it then returns.
  */
 async function runRound(before: Member | undefined): Promise<Member | undefined> {
   const retired = shuffle(random, retiredTables(round))

@@ -12,8 +12,8 @@ export interface Incarnation {
   /** When each of the process's events was published. */
   readonly saidAt: number[]
   /**
-   * For each sender (keyed by its serial number), the latest event that this process has received. For each key owner
-   * (keyed by its name), the latest write that this process has seen.
+   * What this process has received so far. A numeric key is a sender's serial number, and maps to that sender's latest
+   * event. A string key is a peer's name, and maps to the latest write to that peer's keys.
    */
   readonly latest: Map<number | string, number>
 }
@@ -70,8 +70,8 @@ export class MessageModel {
   }
 
   /**
-   * Makes another process responsible for awaiting a terminated process's unfinished jobs. Returns the operations that
-   * the new process must run.
+   * Reassigns a terminated process's unfinished jobs to the process `to`, which will await their outcomes. Returns the
+   * job operations that `to` must run.
    */
   reassignJobs(from: Incarnation, to: Incarnation): Job[] {
     return [...this.#tasks.values()].flatMap((task) => {
@@ -88,8 +88,8 @@ export class MessageModel {
   }
 
   /**
-   * Describes any missing events from a sender. If the sender was killed, all receivers must have every event that any
-   * of them has.
+   * Returns a message if the receivers are missing any of a sender's events. A killed sender may lose its last events,
+   * but all receivers must still have received the same ones.
    */
   findMissingEvents(sender: Incarnation, receivers: readonly Incarnation[], isKilled: boolean): string[] {
     const heard = receivers.filter((each) => each !== sender).map(({ latest }) => latest.get(sender.serial) ?? 0)
@@ -98,7 +98,10 @@ export class MessageModel {
     return [`process ${sender.serial} said ${due} events, the others heard up to ${heard.join(', ')}`]
   }
 
-  /** Validates the calls and jobs of a round. After this, none of them may start or finish again. */
+  /**
+   * Validates the calls and jobs of the soak test round that has just ended. After this, none of them may start or
+   * finish again.
+   */
   validateFinishedTasks(killed: Incarnation | undefined): void {
     for (const task of this.#tasks.values()) {
       const { operation, caller, runs, outcome } = task
@@ -127,8 +130,8 @@ export class MessageModel {
       const skippedAt = sender.saidAt[seen.serial - 2] ?? -Infinity
       if (skippedAt >= by.startedAt - replayWindowMs) return false
       if (before === undefined) return true
-      // This is a documented limitation: a joining peer can receive an event whose lifetime was extended by a delay,
-      // yet miss later events that expired before it joined.
+      // Allow this gap, which is a documented limitation. A delay can extend an event's lifetime, so a joining peer can
+      // receive that event, yet miss later events that expired before the peer joined.
       if (skippedAt + defaultEventDurationMs > by.joinedAt) return false
       this.counts['gaps of newcomers']++
       return true

@@ -5,7 +5,8 @@ import type { TableContents, Write } from './operations.js'
 interface ExpectedValue {
   candidates: { value: number; step: number }[]
   /**
-   * The test step of the latest write that can't have been lost. Candidates from earlier steps are no longer allowed.
+   * The test step in which the key last got a write that is guaranteed to survive. Candidate values from earlier steps
+   * are no longer allowed.
    */
   step: number
 }
@@ -65,7 +66,7 @@ export class TableModel {
     })
   }
 
-  /** Accepts the values that one process has read as the only allowed ones from now on. */
+  /** Resets the model to the values that one process has read, discarding all other candidate values. */
   resetToView(view: TableContents): void {
     for (const { table, key, values } of this.#iterateKeys([view])) {
       const [value = 0] = values

@@ -4,8 +4,9 @@ import type { Incarnation } from './messages.js'
 import { maxAttempts, type Operation, type Write } from './operations.js'
 
 /**
- * Each round introduces a new counter and a new map. They are written to for `writtenRounds` rounds, most are cleared
- * after `clearedAge` rounds, and some counters are reused after `reusedAge` rounds.
+ * The lifecycle of the soak test's tables, in test rounds. Each round creates a new counter and a new map, which are
+ * written to for `writtenRounds` rounds. Most are cleared after `clearedAge` rounds, and some counters are reused after
+ * `reusedAge` rounds.
  */
 const [writtenRounds, clearedAge, reusedAge] = [4, 30, 40]
 const lifetimeMs = 150
@@ -31,7 +32,10 @@ export const allTables = (round: number): string[] => [
   ...Array.from({ length: round + 1 }, (_, each) => tablesForRound(each)).flat(),
 ]
 
-/** Generates writes that clear nine out of ten old tables, and occasionally reuse a cleared counter. */
+/**
+ * Generates the writes that clear old tables, which happens in nine out of ten test rounds. Occasionally, it also adds
+ * to a counter that was cleared earlier.
+ */
 export function generateCleanup(random: Random, round: number): Write[] {
   const cleared = round % 10 === 0 ? [] : tablesForRound(round - clearedAge)
   const reused = randomChance(random, 0.1) ? tablesForRound(round - reusedAge).slice(0, 1) : []

@@ -17,12 +17,12 @@ export interface Contender<Metric extends string> {
 /** For each system under test, a function that starts it. */
 export type Starters<Metric extends string> = Partial<Record<SystemName, () => Promise<Contender<Metric>>>>
 
-/** Returns each system's statistics for one metric, in the form that a `MetricResult` needs. */
+/** Returns each system's statistics for one metric, as fields of a `MetricResult`. */
 export type GetMetricStats<Metric extends string> = (metric: Metric) => Pick<MetricResult, 'ours' | 'rivals' | 'gaveUp'>
 
 /**
- * Adapts a `measure` function for `runInterleaved`. Use it for a system that needs no setup, because `measure` starts
- * and stops its own processes in each round.
+ * Wraps a self-contained `measure` function for `runInterleaved`. Use it when `measure` starts and stops its own
+ * processes each time, so that the system needs no other setup.
  */
 export const withoutSetup =
   <Metric extends string>(measure: () => Promise<RoundResults<Metric>>) =>

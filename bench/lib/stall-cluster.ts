@@ -11,8 +11,8 @@ import { stallV8Flags } from './stall-monitor.js'
 type Peer = Child<StallsCommands>
 
 /**
- * The peers' `forgetAfterMS` option. It is longer than all of the benchmark's other clock jumps, so that a peer doesn't
- * mistake one of them for its machine having slept.
+ * The peers' `forgetAfterMS` option. It exceeds every other interval by which the benchmark advances the clocks, so
+ * that a peer doesn't conclude from a clock jump that its machine was suspended.
  */
 export const forgetAfterMs = 30 * 86_400_000
 const waitTimeoutMs = 120_000
@@ -27,7 +27,7 @@ export class StallCluster {
   #clockOffsetMs = 0
   #isWriterDead = false
 
-  /** The peers write their snapshots to `dir`. */
+  /** @param dir the directory in which the peers store their snapshots */
   constructor(stateKind: StateKind, dir: string) {
     this.#stateKind = stateKind
     this.#dir = dir

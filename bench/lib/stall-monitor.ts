@@ -17,8 +17,8 @@ export const stallV8Flags = [
 ]
 
 /**
- * The CPU time of a GC pause is only sampled, by another thread, if the pause is longer than this. Kernel ticks are too
- * coarse to measure shorter pauses.
+ * The threshold above which a GC pause's CPU time is measured by the sampling thread. The kernel's timer resolution is
+ * too coarse to measure shorter pauses.
  */
 const minSampledPauseMs = 20
 

@@ -30,8 +30,8 @@ export function mainThreadClock(): () => number {
 }
 
 /**
- * Reads `performance.now()` and the main thread's CPU time together, retrying if the thread was interrupted between the
- * two. Such a gap would be added to one event loop iteration and subtracted from the next.
+ * Reads `performance.now()` and the main thread's CPU time together. Retries if the thread was preempted between the
+ * two reads, because that delay would be added to one event loop iteration and subtracted from the next.
  */
 export function readBothClocks(threadMs: () => number): CpuTimeSample {
   for (;;) {
@@ -53,8 +53,8 @@ export class MainThreadSampler {
   readonly #worker = new Worker(join(childrenDir, 'onlooker.js'), { execArgv: [] })
 
   /**
-   * Returns the CPU time at each of the given timestamps, which must be later than the previous call (see
-   * {@link cpuMsAt}).
+   * Returns the main thread's CPU time at each of the given timestamps (see {@link cpuMsAt}). All timestamps must be
+   * later than the previous call to this method.
    */
   async cpuMsAt(moments: readonly number[]): Promise<number[]> {
     this.#worker.postMessage(moments, [])

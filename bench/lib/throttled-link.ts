@@ -17,8 +17,8 @@ export interface ThrottledLink {
   /** The number of bytes delivered to the second process so far, including packet headers. */
   deliveredBytes(): number
   /**
-   * Removes the link. This must be done explicitly, because sockets that are still closing keep a namespace alive after
-   * its process exits, and it would respond to the addresses that the next link reuses.
+   * Removes the link. This must be done explicitly, because sockets that are still closing keep a network namespace
+   * alive after its process exits. That namespace would then respond on the IP addresses that the next link reuses.
    */
   remove(): void
 }

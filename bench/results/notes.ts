@@ -20,8 +20,8 @@ export interface Note {
   /** How the two systems' setups differ, and which system that favors. */
   readonly setup: string
   /**
-   * What users get in return if telepathine is slower. It is only shown when telepathine loses, but is required because
-   * that can happen in any benchmark.
+   * The trade-off: the benefit that users get if telepathine is slower than the alternative. It is only shown in that
+   * case, but every note needs one, because any benchmark can turn out that way.
    */
   readonly tradeOff: string
 }

@@ -190,8 +190,8 @@ function indexSections(event: IndexEvent): void {
   const sections = [...pages].flatMap(([path, { title, markdown }]) => {
     if (!path.endsWith('.md')) return []
     const slugger = new Slugger(app.options.getValue('sluggerConfiguration'))
-    // A search result shows its parent's name, so create a parent that is named after the page. The result's own name
-    // must be just the heading, because TypeDoc compares it with the query.
+    // Create a parent that is named after the page, because search results display their parent's name. The page title
+    // can't go in the section's own name, which TypeDoc matches against the query.
     const page = new DocumentReflection(shortTitle(title), project, [], {})
     return splitSections(markdown).map(({ heading, text }, i) => {
       const section = new DocumentReflection(heading, i === 0 ? project : page, [{ kind: 'text', text }], {})

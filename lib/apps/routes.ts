@@ -94,8 +94,8 @@ export function appRoutes(host: AppHostApi, summarizeVersions: (dir: string) => 
 }
 
 /**
- * Creates disruptor's legacy routes. In disruptor, `/start` and `/stop` affected a single peer, but here every route
- * affects the whole cluster.
+ * Creates the routes for compatibility with the disruptor package. In disruptor, `/start` and `/stop` affected a single
+ * peer, but here every route affects the whole cluster.
  */
 export function legacyRoutes(host: AppHostApi): Route[] {
   const route = (path: string, answer: string, act: (app: string) => void): Route => ({

@@ -22,7 +22,7 @@ interface RunningTask {
   readonly abort: () => void
   /** Cancels the stream's idle timeout. */
   cancelIdle: (() => void) | undefined
-  /** Resolves once all of the stream's responses so far have been accepted or rejected. */
+  /** Resolves once every response so far has either been passed to the caller's stream or been rejected. */
   pendingEmit: Promise<void> | undefined
   isCancelled: boolean
 }
@@ -128,8 +128,8 @@ export class RunningTasks {
   }
 
   /**
-   * Sends a streamed response to the caller. Waits just long enough to cancel the task if the send is rejected
-   * immediately, so that the caller doesn't receive later responses after a gap.
+   * Sends a streamed response to the caller. If the send is rejected immediately, the task is cancelled before this
+   * method resolves. Otherwise, the caller could receive later responses with this one missing.
    */
   async #emitResponse(task: RunningTask, value: unknown): Promise<void> {
     if (task.isCancelled) return
@@ -145,8 +145,8 @@ export class RunningTasks {
   }
 
   /**
-   * Ends a stream whose idle timeout has expired, unless a response is waiting to be read. If the event loop was
-   * blocked, the timer fires before pending responses are read.
+   * Ends a stream whose idle timeout has expired. This is deferred until pending I/O has been read, because after a
+   * stall, the timer can fire before a response that has already arrived is handled.
    */
   #endIfIdle(task: RunningTask): void {
     task.cancelIdle = this.#clock.soon(() => {

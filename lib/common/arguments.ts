@@ -37,8 +37,8 @@ export function describeValue(value: unknown): string {
 }
 
 /**
- * Describes an invalid value where a string isn't expected. Such a string is often a misplaced secret, so only its
- * length is shown, unless it is too short to be a secret.
+ * Formats an invalid value for an error message, for an argument that shouldn't be a string. A string passed there is
+ * often a misplaced secret, so only its length is shown, unless it is too short to be a secret.
  */
 export function describePossibleSecret(value: unknown): string {
   const isLong = typeof value === 'string' && value.length >= minSecretLength.token

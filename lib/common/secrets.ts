@@ -1,7 +1,8 @@
 /**
- * Removes secrets from errors and warnings. A secret in the wrong place can only be recognized by its shape.
+ * Redacts secrets from errors and warnings. A secret that the user passed in the wrong place, such as a key given as a
+ * path, can only be recognized by its format.
  *
- * Messages can quote input from the network, so each pattern must take linear time.
+ * Messages can quote input from the network, so each pattern must run in linear time.
  */
 
 /** The minimum length of a network key and of an HTTP token. */
@@ -25,13 +26,13 @@ const base64RunPattern = /(?<![\w+/-])[\w+/-]{43,}={0,2}/g
 /** Matches changes of letter case that are common in random strings but rare in identifiers, even in camel case. */
 const caseChangePattern = /[a-z][\d_-]{0,4}[A-Z](?![a-z]{2})|[A-Z][\d_-]{0,4}[A-Z][a-z]|[A-Z]\d{1,4}[a-z]/g
 /**
- * Matches a hexadecimal key of 128 bits or more, or a hash. The first digits are kept, because they are enough to
- * identify a hash.
+ * Matches a hexadecimal key or hash of 128 bits or more. The first seven digits are captured and stay visible, because
+ * they are enough to identify a hash.
  */
 const hexValuePattern = /^(\W{0,2}[\da-f]{7})[\da-f]{25,}(\W{0,3})$/i
 /**
- * Matches the credentials in `user:password@host:port`. Without a port, they can't be distinguished from a key such as
- * `user:<email>`.
+ * Matches the credentials in `user:password@host:port`. The port is required, because the pattern would otherwise also
+ * match ordinary key names such as `user:<email>`.
  */
 const hostCredentialsPattern = /^[^\s/:@]+:(?!\/\/)\S+(?=@[\w.-]+:\d+(?:\/|$))/
 /** Matches any text that {@link redact} would change. */
@@ -157,8 +158,8 @@ function trailingPunctuation(text: string): string {
 }
 
 function redactKeys(run: string): string {
-  // Check each path segment separately, unless the slashes are part of standard base64 or of an Ed25519 key without its
-  // PEM header.
+  // If the text looks like a path, check each segment separately. Check it as a whole if the slashes belong to standard
+  // base64 or to an Ed25519 key without its PEM header.
   const isBase64 = /[+=]|MC4CAQAw/.test(run)
   return run.replace(isBase64 ? /.+/ : /[^/]+/g, (part) => (looksLikeSecretKey(part) ? '…' : part))
 }
@@ -168,7 +169,7 @@ function redactKeys(run: string): string {
  * they use a single case, and job tokens are too short.
  */
 function looksLikeSecretKey(text: string): boolean {
-  // Require more case changes in a long string, because a name may contain a short random part, as temporary
-  // directories do.
+  // Require more case changes in a string that is longer than a key, because a harmless name, such as that of a
+  // temporary directory, may contain a short random part.
   return text.length >= 43 && (text.match(caseChangePattern)?.length ?? 0) >= (text.length > 44 ? 4 : 2)
 }

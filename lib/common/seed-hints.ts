@@ -6,7 +6,10 @@
 export interface SeedHint {
   /** The peers that the queue lists. A name appears once for each process that uses it. */
   readonly peers: readonly string[]
-  /** Resolves to the local address of a connection to a server that all peers use, or to undefined if there is none. */
+  /**
+   * Resolves to the local IP address of this process's connection to the queue's server, or to undefined if there is no
+   * such connection. All peers use that server.
+   */
   localAddress(): Promise<string | undefined>
 }
 

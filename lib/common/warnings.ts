@@ -55,8 +55,8 @@ export interface ReportSink {
   /** Called for every report, without throttling, to update the metrics. */
   recordReport(report: Report): void
   /**
-   * Called at a throttled rate to log a report. Its `count` includes all reports with the same `subject` since the last
-   * such call.
+   * Logs a report. Calls are throttled, so `count` is the total of all reports with the same `subject` since the
+   * previous call.
    */
   log(report: Report): void
 }
@@ -79,8 +79,8 @@ export class Reporter {
   readonly #clock: Clock
   readonly #sink: ReportSink
   /**
-   * Maps each key that was logged in the current throttle window to the aggregate of the reports that have been held
-   * back since, if any.
+   * The throttling state for each report key that was logged in the current window. The value aggregates the reports
+   * that have been suppressed since that log line, or is undefined if there were none.
    */
   readonly #throttledReports = new Map<string, Report | undefined>()
   readonly #loggedWarnings = new Set<string>()
@@ -109,8 +109,8 @@ export class Reporter {
       return this.#emitReport(report)
     }
     this.#throttledReports.set(key, { ...report, count: count + (this.#throttledReports.get(key)?.count ?? 0) })
-    // A stopped peer logs the aggregate in the next event loop iteration, because its process may exit before a timer
-    // fires.
+    // If the peer has stopped, log the aggregated reports in the next event loop iteration, because the process may
+    // exit before a timer fires.
     this.#cancelTimer ??= this.#isStopped
       ? this.#clock.soon(() => this.#startWindow())
       : this.#clock.after(this.#windowEndsAt - now, () => this.#startWindow())

@@ -14,7 +14,7 @@ const mutatorNamePattern = /^(set.*|add|delete|clear|pop|shift|splice|sort|rever
  */
 export class OutOfContextState {
   readonly value: unknown
-  /** Whether code has accessed this copy while it lacked a change that the running method had made to its own copy. */
+  /** Whether code has read outdated data, by accessing this copy after the running method had changed its own copy. */
   isStale = false
   #isWritten = false
   /**
@@ -28,8 +28,8 @@ export class OutOfContextState {
   }
 
   /**
-   * Whether code has written to a part of this copy that the running method has changed in its own copy. Such writes
-   * are intercepted, whereas all other writes show up in `value`.
+   * Whether a write to this copy has been intercepted. Writes are intercepted only in the parts that the running method
+   * has changed in its own copy. All other writes show up in `value`.
    */
   get isWritten(): boolean {
     const isRemoved = ([object, names]: [object, Set<string>]) =>

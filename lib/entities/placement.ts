@@ -18,8 +18,8 @@ export function compareKeys(a: string, b: string): number {
 export const noQueueStoreId = ''
 
 /**
- * The `since` value that a host advertises when it is on standby, because hosts with a different queue are serving the
- * entities.
+ * A special `since` value that marks a host as being on standby. Such a host gets no shards, because hosts with a
+ * different queue are serving the entities.
  */
 export const standbyMarker = Number.MAX_SAFE_INTEGER
 
@@ -36,8 +36,8 @@ export const standbyMarker = Number.MAX_SAFE_INTEGER
  */
 export class Placement {
   /**
-   * This peer's name while it is finishing its work during shutdown, and otherwise undefined. If there is no other
-   * host, all shards stay assigned to this peer.
+   * The host that all shards are assigned to if there is no other. It is this peer while the peer is finishing its work
+   * during shutdown, and otherwise undefined.
    */
   fallbackHost: string | undefined
   readonly #registry: ServiceRegistry
@@ -85,8 +85,8 @@ export class Placement {
   }
 
   /**
-   * The earliest time since which a live host reports that the active store has been in use, or `Infinity` if no live
-   * host uses that store.
+   * When the active store came into use, according to the earliest time that any live host advertises. `Infinity` if no
+   * live host uses that store.
    */
   get since(): number {
     const adverts = this.endpoints.map(parseHostAdvertisement)

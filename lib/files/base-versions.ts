@@ -5,7 +5,10 @@ import { pickAncestry, type FileRecord, type FileVersion, hashContents, pickPerm
 
 /** The most recently synced version of a file. */
 export interface BaseVersion extends FileVersion {
-  /** The file's actual permissions on this disk, which can differ because some file systems don't store permissions. */
+  /**
+   * The file's actual permissions on this disk. They can differ from the published ones, because some file systems
+   * don't store permissions.
+   */
   readonly onDisk?: Permissions | undefined
   /**
    * The identity of the directory that contained the file when it was synced. Journals written by 1.2.0 don't include
@@ -13,8 +16,8 @@ export interface BaseVersion extends FileVersion {
    */
   readonly home?: DirectoryIdentity | undefined
   /**
-   * Whether this version loses to an older file if its directory is swapped for a different one, as in a rollback. True
-   * if the version itself arrived through a directory swap, or is a local creation or deletion.
+   * Whether an older file wins over this version if the directory is swapped for a different one, as in a rollback.
+   * True if this version itself came from a directory swap, or if the file was created or deleted locally.
    */
   readonly yields?: boolean | undefined
 }

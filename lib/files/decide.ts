@@ -19,7 +19,7 @@ export type SyncAction =
   /**
    * Publish the file on disk as a new version with this timestamp. `remote` says what happens to the remote version:
    * - `included`: It is recorded as an ancestor of the new version.
-   * - `lost`: It loses a conflict that the peer that wrote it can't detect, so this peer must save a copy of it.
+   * - `lost`: It loses a conflict. The peer that wrote it can't detect that conflict, so this peer must save a copy.
    */
   | { readonly kind: 'share'; readonly time: number; readonly remote?: 'included' | 'lost' }
 
@@ -44,7 +44,7 @@ export function decideSyncAction(
   const after = (version: FileVersion | undefined): number => Math.max(disk.time, (version?.time ?? -Infinity) + 1)
   if (!incoming) return isEdited || disk.hasNewMode ? { kind: 'share', time: after(base) } : noAction
   if (incoming.hash === disk.hash && !disk.hasNewMode) return applyRemoteAction
-  // If the remote version has the contents that the local version was based on, only the local side has changed.
+  // If the remote version has the same contents that the local version was based on, only the local side has changed.
   const isOneSided = incoming.hash === base?.hash || (!isEdited && isSupersededBy(incoming, base))
   if (isOneSided) return { kind: 'share', time: after(incoming), remote: 'included' }
   const time = after(base)
@@ -58,16 +58,18 @@ export function decideSyncAction(
 }
 
 /**
- * A placeholder hash for a version that was synced in a different directory at the same path, so its contents were
- * never in the current directory. It sorts before every real hash.
+ * A placeholder hash for a last synced version whose directory has since been swapped for another at the same path.
+ * That version's contents were never in the current directory. This value sorts before every real hash.
  */
 export const swappedDirHash = '!'
 
 /**
- * Returns a substitute for the last synced version of a file whose directory has been swapped, for example by a
- * remount. The real version can't show whether the file changed locally. The substitute has no ancestors, so the local
- * file conflicts with the synced version, and a copy of the loser is saved. If `yields` is set, the local file wins
- * even if its timestamp is earlier.
+ * Returns a placeholder for a file's last synced version, for use after the file's directory has been swapped, for
+ * example by a remount. The real version came from the old directory, so it can't show whether the file changed
+ * locally.
+ *
+ * The placeholder has no ancestors. The local file therefore conflicts with the synced version, and a copy of the
+ * losing one is saved. If `yields` is set, the local file wins even if its timestamp is earlier.
  */
 export function toSwappedDirBase(
   { time }: FileVersion,
@@ -77,9 +79,11 @@ export function toSwappedDirBase(
 }
 
 /**
- * Whether a local file that came from a swapped directory, such as a restored backup, should lose to a remote version
- * that doesn't descend from it. This also applies if the local file has already been published, because other peers
- * publish their own version only after they see it.
+ * Whether a local file should be considered outdated and lose to the remote version. This is the case if the file came
+ * from a swapped directory, such as a restored backup, and the remote version doesn't descend from it.
+ *
+ * This applies even if the local file has already been published, because other peers publish their own version only
+ * after they have seen the local one.
  */
 export function isPresumedStale(base: FileVersion | undefined, hash: string, remote: FileVersion): boolean {
   if (!base || hash === '' || hash === remote.hash) return false
@@ -90,12 +94,15 @@ export function isPresumedStale(base: FileVersion | undefined, hash: string, rem
 }
 
 /**
- * Maximum number of editors in a lineage (a version vector). The oldest are dropped first, which at worst causes a
- * spurious conflict.
+ * Maximum number of entries in a file's version vector. The oldest are dropped first, which at worst causes a spurious
+ * conflict.
  */
 export const maxVersionVectorSize = 32
 
-/** Returns the lineage for a new version written by `editor`. */
+/**
+ * Returns the version vector for a new version, by merging the vectors of its parents with the change that `editor`
+ * made at `time`.
+ */
 export function mergeVersionVectors(editor: string, time: number, parents: readonly (Lineage | undefined)[]): Lineage {
   const times = new Map([[editor, time]])
   for (const [name, at] of parents.flatMap((parent) => Object.entries(parent ?? {}))) {
@@ -104,17 +111,17 @@ export function mergeVersionVectors(editor: string, time: number, parents: reado
   return Object.fromEntries([...times].sort(([, a], [, b]) => b - a).slice(0, maxVersionVectorSize))
 }
 
-/** Whether a later version descends from the contents of `base`. */
+/** Whether `incoming`, a later version, was derived from the contents of `base`. */
 function descendsFrom(incoming: FileVersion, base: FileVersion | undefined): boolean {
   if (incoming.replaced === base?.hash) return true
-  // A version synced by an earlier release doesn't appear in any lineage, so only the hash comparison above can prove
-  // that `incoming` descends from it.
+  // If `base` was synced by an earlier release, it doesn't appear in any version vector. In that case, only the hash
+  // comparison above can prove that `incoming` descends from it.
   return base?.seen === undefined ? incoming.seen === undefined : includesChange(incoming, base)
 }
 
 /**
- * Whether a later version includes the change that produced `base`. Always true for a record from an earlier release,
- * which has only a timestamp.
+ * Whether a later version includes the change that produced `base`, according to its version vector (`seen`). Always
+ * true for a record from an earlier release, which has no version vector.
  */
 export function includesChange({ seen }: FileVersion, base: FileVersion | undefined): boolean {
   if (seen === undefined) return true
@@ -122,7 +129,10 @@ export function includesChange({ seen }: FileVersion, base: FileVersion | undefi
   return editor === undefined || (seen[editor] ?? -Infinity) >= at
 }
 
-/** Whether the incoming version only has the old contents that `base` replaced, even though its timestamp is later. */
+/**
+ * Whether the incoming version is outdated despite its later timestamp, because it has the old contents that `base`
+ * replaced.
+ */
 function isSupersededBy(incoming: FileVersion, base: FileVersion | undefined): boolean {
   if (incoming.replaced === swappedDirHash) return false
   return (

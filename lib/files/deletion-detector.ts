@@ -4,7 +4,7 @@ import { dirname, join } from 'node:path'
 import { ignoreMissing } from './shared-directory.js'
 import { joinName, readDirEntries, type WatchedTree } from './watched-tree.js'
 
-/** The result of looking for a file on disk. Only `absent` may be replicated as a deletion. */
+/** The result of looking for a file on disk. Only `absent` proves a deletion that can be replicated to other peers. */
 export type FileObservation = { readonly kind: 'present' | 'absent' } | HiddenFile
 
 /** A file that isn't visible, but may still exist. */
@@ -12,7 +12,10 @@ export interface HiddenFile {
   readonly kind: 'unknown'
   /** The symlink or directory that hides the file. The empty string means the root. */
   readonly at: string
-  /** Why the file isn't visible, phrased to follow the name in `at`, such as `appears to have no files`. */
+  /**
+   * Why the file isn't visible, such as `appears to have no files`. In error messages, this text follows the path in
+   * `at`.
+   */
   readonly reason: string
 }
 
@@ -29,7 +32,7 @@ interface LastKnownLocation {
    * Set if the file is a symlink: the link's text, its target's real path, and the identity of the target's directory.
    */
   readonly link: { readonly text: string; readonly target: string; readonly dir: string } | undefined
-  /** Whether the operating system has since reported the removal of this exact name. */
+  /** Whether the operating system has reported the removal of this specific file since it was last seen. */
   isUnlinked: boolean
 }
 
@@ -147,8 +150,8 @@ export class DeletionDetector {
   }
 
   /**
-   * Walks from the root toward `name` for as long as the path consists of directories. `at` is the entry in `dir` where
-   * the walk stopped.
+   * Walks down the path from the root to `name`, and stops early at the first component that isn't a directory. In the
+   * result, `at` is the last component that was visited, and `dir` is its parent.
    */
   #walkPath(name: string): { dirs: BigIntStats[]; dir: string; at: string; stats: BigIntStats | undefined } {
     const dirs: BigIntStats[] = []

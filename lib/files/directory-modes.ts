@@ -20,7 +20,7 @@ export function ancestorModes(root: string, name: string): number[] {
 }
 
 /**
- * Ensures that the directories containing synced copies are no more readable than those containing the originals. All
+ * Syncs directory permissions, so that a receiver's directories are never readable by more users than the sender's. All
  * calls are synchronous, so that concurrent writes can't undo each other's restrictions.
  */
 export class DirectoryModes {
@@ -54,24 +54,26 @@ export class DirectoryModes {
   }
 
   /**
-   * Restricts the permissions of a file's ancestor directories to the sender's modes, `wanted`. Permissions are added
-   * only if the sender has added them since the previous version, whose modes are `before`.
+   * Restricts the permissions of a file's ancestor directories to the sender's modes, `wanted`. `before` holds the
+   * sender's modes for the previous version of the file. A permission is granted only if the sender has added it since
+   * then.
    */
   apply(name: string, wanted: readonly number[], before: readonly number[] = []): void {
     if (process.platform === 'win32') return
     for (const [depth, path] of ancestorPaths(this.#root, name).entries()) {
       const stats = lstatSync(path)
-      // Forget the local mode change. Otherwise, two peers that can't apply each other's mode would keep republishing
-      // their own forever.
+      // Stop treating the mode as a local change. Otherwise, two peers that can't apply each other's mode would keep
+      // republishing their own forever.
       if (this.#knownModes.get(path)?.by === 'changed')
         this.#knownModes.set(path, { mode: readDirMode(path), by: 'found' })
       const allowed = (wanted[depth] ?? defaultDirMode) | 0o700
-      // If the group or others can't enter the original directory, they must not be able to write to the copy.
+      // Remove write permission from the group or from other users if they can't enter the sender's directory.
       const writers = (allowed & 0o011) << 1
       const lifted = allowed & ~(before[depth] ?? defaultDirMode) & 0o055
       const mode = (stats.mode & (0o7000 | allowed | writers)) | lifted
       if (!stats.isDirectory() || mode === (stats.mode & 0o7777)) continue
-      // Don't change a root that the user created, because its mode was chosen for the programs that read it.
+      // Don't change the mode of a root directory that the user created, because the user chose it to suit the programs
+      // that read the directory.
       if (depth > 0 || this.#knownModes.get(path)?.by === 'made') this.#setMode(path, mode)
       else if (lifted === 0) warnTooPermissive(path, mode)
     }

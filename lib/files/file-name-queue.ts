@@ -1,8 +1,8 @@
 import { outsideRequest } from '../common/async/context.js'
 
 /**
- * Maximum number of names in a batch. Most of the cost of a small file is waking a thread for each file system call,
- * and a batch amortizes that.
+ * Maximum number of files that are processed concurrently in a batch. For a small file, the main cost is waking a
+ * thread pool thread for each file system call, and batching amortizes that cost.
  */
 const batchSize = 32
 
@@ -62,7 +62,8 @@ export class FileNameQueue {
   async #run(): Promise<void> {
     // Yield to the caller first, so that repeated calls to `add` are coalesced.
     await Promise.resolve()
-    // The last names in a backlog are processed one at a time, so no batch is still running when the loop ends.
+    // There is no need to await `batch` after the loop, because the last names in a backlog are processed one at a
+    // time.
     const batch = new Map<unknown, Promise<void>>()
     for (const name of this.#queuedItems) {
       const canBatch = () =>

@@ -23,7 +23,7 @@ const pollsPerScan = 240
 const eventBurstThreshold = 8_192
 /** A file is reported as busy after this many consecutive checks find that it has changed. */
 const maxChecksBeforeBusyError = 25
-/** Maximum delay between two checks during `close`. */
+/** The upper limit for `settleMs` (the delay between two checks of a file) during `close`. */
 const maxSettleMsOnClose = 1_000
 
 /** Options and callbacks for a {@link FileWatcher}. */
@@ -32,9 +32,10 @@ export interface FileWatcherOptions {
   /** Whether the watcher may create a temporary file in the root to find out whether the root was recreated. */
   readonly mayProbe?: boolean
   /**
-   * Called when a file has settled: it was created, changed or deleted, and then stayed unchanged for `settleMs`.
+   * Called when a file that was created, changed or deleted has stayed unchanged for `settleMs`.
    *
-   * @param deletedAt if the file is missing, when the watcher noticed its last change, in Unix ms
+   * @param deletedAt set only if the file is missing. It is the time at which the watcher noticed the last change, in
+   *   Unix ms.
    */
   onSettled(name: string, deletedAt?: number): void
   /** Called on a file system error, if the root is missing, or if a file keeps changing. */
@@ -86,17 +87,17 @@ export class FileWatcher {
   /** Whether the root has ever had a real birthtime, meaning one that is neither 0 nor equal to its ctime. */
   #hasBirthTime = false
   /**
-   * Detects replacement of the root directory. Unlike the tree's watchers, it isn't recreated by a scan, and stays open
-   * until `close` has finished.
+   * Detects replacement of the root directory. Unlike the watchers in `#tree`, this one isn't recreated by a scan, and
+   * stays open until `close` has finished.
    */
   #rootWatcher: RootWatcher | undefined
-  /** The value of {@link WatchedTree.eventCount} when `#rootGuard` was created. */
+  /** The value of {@link WatchedTree.eventCount} when `#rootWatcher` was created. */
   #eventCountAtWatchStart = 0
   #lastRootCheck: Promise<void> = Promise.resolve()
   #isPolling = false
   #pollsUntilScan = pollsPerScan
   #eventsAtLastPoll = WatchedTree.eventCount
-  /** Whether the last poll followed a burst of events. */
+  /** Whether the last poll found a burst of file system events, some of which may have been dropped. */
   #hadEventBurst = false
   /** The files that existed when `close` was called. If they are deleted later, that isn't reported. */
   #filesAtClose = new Set<string>()
@@ -141,8 +142,8 @@ export class FileWatcher {
   }
 
   /**
-   * Returns whether a file that was just read matches its last reported state. Pass undefined for a missing file. If it
-   * doesn't match, the file is still changing, and will be reported again.
+   * Returns whether a file that was just read still matches the state that the watcher last reported. If it doesn't,
+   * the file is still changing, and the watcher will report it again. Pass undefined as `file` if the file is missing.
    */
   confirmStable(name: string, file: FileOnDisk | undefined): boolean {
     const settled = this.#reportedStates.get(name)
@@ -224,7 +225,8 @@ export class FileWatcher {
       let oldWatcher: RootWatcher | undefined
       try {
         const base = await realpath(tree.rootPath)
-        // Create a new root guard before calling `stat`, so that it notices any replacement that `stat` misses.
+        // Create a new root watcher before calling `stat`, so that the watcher detects any replacement that `stat`
+        // misses.
         if (this.#mayRootBeReplaced) oldWatcher = this.#renewRootWatcher(base)
         const root = await stat(join(base, sep))
         this.#hasBirthTime ||= root.birthtimeMs > 0 && root.birthtimeMs !== root.ctimeMs
@@ -260,13 +262,16 @@ export class FileWatcher {
 
   /**
    * Whether the root is still the same directory, given that its inode is unchanged. A new directory can reuse the old
-   * inode, so that only the birthtime differs. However, a directory's birthtime can also change, because some systems
-   * report the ctime instead, and overlay file systems copy directories. A different birthtime therefore indicates a
-   * replacement only if there is another sign of a change.
+   * inode, in which case only the birthtime differs.
+   *
+   * However, an existing directory's birthtime can also change, because some systems report the ctime instead, and
+   * overlay file systems copy directories. A different birthtime therefore indicates a replacement only if there is
+   * another sign of a change.
    */
   #isSameRoot(before: Stats, now: Stats, hadEvent: boolean): boolean {
     if (now.birthtimeMs === before.birthtimeMs) return true
-    // Also compare the mode, because this check can run before the file system event arrives.
+    // Treat a different mode as a sign of replacement too, because this check can run before the file system event
+    // arrives.
     if (hadEvent || now.mode !== before.mode) return false
     return !(this.#mayHaveMissedEvents && this.#hasBirthTime)
   }
@@ -282,11 +287,12 @@ export class FileWatcher {
   }
 
   /**
-   * Whether the root may have been replaced, because the root guard has seen a file system event for it or may have
-   * missed one.
+   * Whether the root may have been replaced. This is the case if `#rootWatcher` has seen a file system event for the
+   * root, or may have missed one.
    */
   get #mayRootBeReplaced(): boolean {
-    // While closing, assume that it was replaced, because a pending file system event would arrive too late.
+    // While closing, assume that the root may have been replaced, because a pending file system event would arrive too
+    // late.
     if (this.#phase === 'closing') return true
     return (
       this.#rootWatcher?.hadEvent === true ||
@@ -294,7 +300,7 @@ export class FileWatcher {
     )
   }
 
-  /** Replaces the root guard with a new one. Returns the previous guard, which the caller must close. */
+  /** Replaces the root watcher with a new one. Returns the previous watcher, which the caller must close. */
   #renewRootWatcher(base: string): RootWatcher | undefined {
     const old = this.#rootWatcher
     const isNeeded = this.#options.mayProbe === true && process.platform === 'linux' && this.#phase !== 'closed'
@@ -317,7 +323,7 @@ export class FileWatcher {
     const unsettled = this.#changingFiles.get(name)
     if (unsettled && isCertain) unsettled.changedAt = Date.now()
     if (unsettled) unsettled.isStale ||= isCertain
-    // Known files are compared after the scan.
+    // Skip a known file that a scan has found, because all known files are checked for changes after the scan.
     else if (isCertain || !this.#reportedStates.has(name)) this.#startChecking(name, { isFound: !isCertain })
   }
 

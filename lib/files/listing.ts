@@ -4,27 +4,27 @@ import { hashContents } from './record.js'
 
 /** The status of a file or directory in a {@link Listing}. */
 export const ListingStatus = {
-  /** The `FileInput` has deleted the file, but a departed peer's keys still include it. */
+  /** The file has been deleted from the `FileInput`'s directory, but a departed peer's keys still include it. */
   deleted: 0,
   /**
    * The file exists, even if it can't be published. A name that ends in `/` is a directory whose contents are unknown.
    */
   present: 1,
   /**
-   * A directory that was empty when first seen but now has files, so files from earlier runs may still exist on an
-   * unmounted volume. Release 1.2.0 ignores this value, whereas `present` would make it ignore every deletion in the
-   * directory.
+   * The directory was empty when first seen, but now has files. It may still be the mount point of an unmounted volume
+   * that holds older files. This is separate from `present` for compatibility with release 1.2.0, which ignores this
+   * value, but would ignore every deletion in a directory marked as `present`.
    */
   partial: 2,
 } as const
 
 /** Identifies one run of a {@link FileInput}. */
 export interface InputOrigin {
-  /** A hash of the `source` option. A `FileInput` replaces earlier ones that have the same value. */
+  /** A hash of the `source` option. A `FileInput` replaces earlier inputs that have the same `source`. */
   readonly source: string
   /** A hash of the input's path. */
   readonly pathHash: string
-  /** When the run started, in Unix ms. */
+  /** When the `FileInput` started, in Unix ms. */
   readonly since: number
 }
 
@@ -59,7 +59,7 @@ class PeerListings extends Map<string, Listing> {}
  * file doesn't rewrite its advertisement, because that would move it after the completion marker in the peer's log.
  */
 export class Listing {
-  /** The {@link Origin}, encoded as a string. */
+  /** The {@link InputOrigin}, encoded as a string. */
   readonly origin: string
   readonly #port: PeerPort
   readonly #advertisementKey: string
@@ -99,7 +99,7 @@ export class Listing {
   }
 
   /**
-   * Publishes the marker that says that all existing files have been listed.
+   * Marks the listing as complete, which tells receivers that it includes all existing files.
    *
    * @throws TelepathineError `ERR_TOO_LARGE`
    */

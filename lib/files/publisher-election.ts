@@ -4,13 +4,14 @@ import { type FileVersion, isNewer, parseRecord } from './record.js'
 import { isStoppedError } from './share.js'
 
 /**
- * How long to wait, per peer that sorts earlier by name, for one of those peers to start publishing a file that has no
- * publisher. The wait is limited because they may not have the file.
+ * How long to wait for another peer to take over publishing a file that has no publisher. The delay is multiplied by
+ * the number of peers whose names sort before this peer's. The wait is limited because those peers may not have the
+ * file.
  */
 const takeoverDelayMs = 2_000
 /**
- * On `close`, a file record that was published less than this long ago stays published for this much longer, because it
- * may not have reached other peers yet.
+ * How long recent file records stay published after `close`, because they may not have reached other peers yet. A
+ * record is recent if it was published less than this long ago.
  */
 const recordTtlAfterCloseMs = 60_000
 
@@ -35,7 +36,7 @@ export class PublisherElection {
   /** The versions that this peer publishes, and when it published them. */
   readonly #publishedVersions = new Map<string, FileVersion & { readonly at: number }>()
   /**
-   * Files that have no publisher, and that another peer is expected to start publishing. The value becomes true once
+   * Files that have no publisher, and are waiting for another peer to take over publishing them. Each value is whether
    * the takeover delay has expired.
    */
   readonly #awaitingTakeover = new Map<string, boolean>()
@@ -53,10 +54,10 @@ export class PublisherElection {
   }
 
   /**
-   * Returns whether this peer must publish the given version of a file. If it is publishing a different version, that
-   * one is withdrawn.
+   * Returns whether this peer must start publishing the given version of a file. If this peer is publishing a different
+   * version, it stops publishing that one.
    *
-   * @param mayWait whether to first give the peers that sort earlier by name time to publish the file
+   * @param mayWait whether to first wait for a peer whose name sorts earlier to publish the file
    */
   shouldPublish(name: string, version: FileVersion, mayWait: boolean): boolean {
     const self = this.#peer.name
@@ -93,12 +94,13 @@ export class PublisherElection {
   }
 
   /**
-   * Withdraws this peer's file records, or sets them to expire, so that the other peers take over publishing the files.
+   * Stops publishing this peer's file records, or sets them to expire, so that the other peers take over publishing the
+   * files.
    *
    * @throws TelepathineError `ERR_STOPPED`
    */
   handOff(): void {
-    // Process the newest records first, because they may still be unsent, and setting a record again moves it to the
+    // Process the newest records first, because they may not have been sent yet. Republishing a record moves it to the
     // end of this peer's log.
     for (const [name, { hash, at }] of [...this.#publishedVersions].sort(([, a], [, b]) => b.at - a.at)) {
       // Deletion records expire automatically.

@@ -8,14 +8,14 @@ import { toPublishedMode, defaultFileMode, type FileOnDisk } from './shared-dire
 export type FileRecord = SharedFile | DeletedFile
 
 /**
- * A file's version vector. Maps each {@link FileSync} run that has changed the file to the time of its latest change
- * included in this version.
+ * A file's version vector. It has one entry for each {@link FileSync} run that has changed the file. The value is the
+ * time of that run's latest change that is included in this version.
  */
 export type Lineage = Readonly<Record<string, number>>
 
 /** The history of a file version. Omitted by {@link FileInput}, and by telepathine 1.2.0 and earlier. */
 export interface Ancestry {
-  /** The changes included in this version, including the change that created it. */
+  /** The version vector, which records the changes included in this version, including the change that created it. */
   readonly seen?: Lineage
   /** The hash of the contents that this version replaced. */
   readonly replaced?: string
@@ -25,9 +25,15 @@ export interface Ancestry {
 export interface SharedFile extends Ancestry {
   /** The file's contents. */
   readonly data: Uint8Array
-  /** The modification time, as Unix time in milliseconds. If `modified` is set, this is the time of the change. */
+  /**
+   * The version's timestamp, as Unix time in milliseconds. This is also the file's modification time, unless `modified`
+   * is set.
+   */
   readonly time: number
-  /** The modification time, as Unix time in milliseconds. Set if the file replaced one with a later timestamp. */
+  /**
+   * The file's modification time, as Unix time in milliseconds, if it differs from `time`. This happens, for example,
+   * when a file replaces one that has a later timestamp.
+   */
   readonly modified?: number
   /**
    * The permission bits of each directory from the shared root down to the file. Set if any of them is or was stricter
@@ -40,8 +46,8 @@ export interface SharedFile extends Ancestry {
    */
   readonly executable?: boolean
   /**
-   * The file's permission bits. Set if they are or were stricter than 644 or 755. If omitted, an existing file keeps
-   * its permissions, and a new file uses the defaults.
+   * The file's permission bits. Set if they are stricter than the default (644, or 755 for an executable), or were in
+   * an earlier version. If omitted, an existing file keeps its permissions, and a new file uses the defaults.
    */
   readonly mode?: number
   /** Identifies the {@link FileInput} run that published the file. */
@@ -71,7 +77,7 @@ export interface FileVersion extends Ancestry {
 
 const maxTimestamp = 8.64e15
 const maxIdLength = 64
-/** Maximum number of entries in a lineage, or in a record's list of directory modes. */
+/** Maximum number of entries in a record's version vector, and in its list of directory modes. */
 const maxListLength = 1_024
 
 /**
@@ -186,8 +192,8 @@ export function newestRecord(records: Iterable<FileRecord>): FileRecord | undefi
 }
 
 /**
- * Whether `record` is preferred over `other`. If they have the same version, the one with ancestry wins, because peers
- * on earlier releases publish versions without it.
+ * Whether `record` is preferred over `other`. If both are the same version of the file, the record that has a version
+ * vector wins, because peers on earlier releases publish records without one.
  */
 function isPreferredRecord(record: FileRecord, other: FileRecord): boolean {
   const [a, b] = [versionOf(record), versionOf(other)]

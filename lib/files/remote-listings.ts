@@ -14,8 +14,8 @@ interface RemoteListing {
 }
 
 /**
- * Identifies the peer and the `FileInput` run that published a file. `origin` is undefined for earlier releases and for
- * {@link FileSync}.
+ * Identifies the peer and the `FileInput` run that published a file. `origin` is undefined if the file came from an
+ * earlier release or from a {@link FileSync}.
  */
 export interface FileSource {
   readonly peer: string
@@ -43,7 +43,7 @@ export class RemoteListings {
     this.#handlers = handlers
   }
 
-  /** Applies a gossip notice if it concerns a listing. */
+  /** Handles an internal gossip event. If a listing's key was set or deleted, updates that listing. */
   handleGossipEvent(notice: Notice): void {
     if ((notice.kind !== 'set' && notice.kind !== 'delete') || !notice.key.startsWith(this.#listingPrefix)) return
     const { peer } = notice
@@ -86,8 +86,9 @@ export class RemoteListings {
   }
 
   /**
-   * Whether a file from a departed peer is obsolete. That is the case if a live or more recent `FileInput` on another
-   * peer has the same `source` option, or has marked the file as deleted.
+   * Whether a file from a departed peer is obsolete. This is decided by the `FileInput` instances on other peers that
+   * are alive or started more recently. The file is obsolete if one of them has the same `source` option as the file's
+   * sender, or has marked the file as deleted.
    */
   isSuperseded(name: string, { peer, origin: encodedOrigin }: FileSource, live: ReadonlySet<string>): boolean {
     const origin = parseOrigin(encodedOrigin)
@@ -101,8 +102,8 @@ export class RemoteListings {
   }
 
   /**
-   * Whether a file has been deleted, according to the listing of the `FileInput` that published it, or of one that has
-   * replaced that input.
+   * Whether a file has been deleted. This checks the listing of the `FileInput` that published the file, or the listing
+   * of that input's replacement.
    *
    * @param only if provided, only this peer's listings are considered
    */
@@ -117,8 +118,9 @@ export class RemoteListings {
   }
 
   /**
-   * Finds an ancestor directory of a file that appears empty to the live `FileInput` that is now responsible for the
-   * file. Such a directory may be an unmounted volume. Returns the directory and that input's peer.
+   * Checks whether a file is inside a directory that its sender currently sees as empty, and that may therefore be an
+   * unmounted volume. The sender is the live `FileInput` that is now responsible for the file. Returns the directory
+   * and the sender's peer, or undefined if there is no such directory.
    */
   findEmptyAncestor(
     name: string,
@@ -135,9 +137,9 @@ export class RemoteListings {
 }
 
 /**
- * Returns the listings that determine whether the files from a `FileInput` still exist. The candidates are inputs with
- * the same `source` option, or with the same peer and path. Those on live peers are used, or the most recently started
- * one if none is live.
+ * Returns the listings that determine whether the files from a `FileInput` still exist. The candidates are the listings
+ * of inputs that have the same `source` option, or the same peer and path. Returns the candidates on live peers or, if
+ * there are none, the most recently started one.
  */
 function authoritativeListings(
   listings: readonly RemoteListing[],
@@ -156,8 +158,9 @@ function authoritativeListings(
 }
 
 /**
- * Whether a listing may include a file, either by name or through an ancestor directory whose contents are unknown. The
- * second case doesn't apply to the `FileInput` run that published the file, which always lists it by name.
+ * Whether a listing may include a file, either by name or because it lists an ancestor directory as having unknown
+ * contents. Ancestor directories are ignored if the listing belongs to the `FileInput` that published the file, because
+ * that input always lists the file by name.
  */
 function mayIncludeFile(listing: RemoteListing, name: string, { peer, origin }: FileSource): boolean {
   if (listing.entries.get(name) === ListingStatus.present) return true

@@ -29,9 +29,9 @@ export class RootWatcher {
   }
 
   /**
-   * Resolves to whether `earlier` watches the same directory as this guard. It creates a temporary probe file, and
-   * checks whether both watchers see it. Resolves to undefined if the probe fails, for example in a read-only
-   * directory.
+   * Resolves to whether `earlier` watches the same directory as this instance. To find out, this creates a temporary
+   * probe file and checks whether both watchers see it. Resolves to undefined if the probe fails, for example in a
+   * read-only directory.
    */
   async isSameAs(earlier: RootWatcher): Promise<boolean | undefined> {
     if (!this.#watcher || !earlier.#watcher) return undefined

@@ -77,8 +77,8 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
   #retryDelayMs = retryDelaysMs.first
   #cancelRetry: (() => void) | undefined
   /**
-   * Peers that have ever published the `syncMark` key, which marks them as running a {@link FileSync}. A peer is
-   * removed when it is forgotten.
+   * The peers that are running or have run a {@link FileSync}, as shown by their `syncMark` key. A peer is removed when
+   * it is forgotten.
    */
   readonly #syncingPeers = new Set<string>()
   /** Whether `close` timed out waiting for the peer to drain. */

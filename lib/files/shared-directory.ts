@@ -399,9 +399,9 @@ export async function readStableFile(path: string, name: string, maxFileSize: nu
 }
 
 /**
- * Whether a file differs from its expected state. This check and the caller's subsequent rename or removal must be
- * synchronous. Under load, an asynchronous call waits behind many others, and an edit made in that window would be
- * lost.
+ * Whether a file differs from its expected state. This check and the caller's subsequent rename or removal must both be
+ * synchronous. Under load, an asynchronous call waits behind many others, and an edit made between the check and the
+ * rename or removal would be lost.
  */
 function hasChanged(path: string, expected: ExpectedFileState | undefined): boolean {
   if (!expected) return false
@@ -448,8 +448,8 @@ export function defaultFileMode(executable: boolean): number {
 }
 
 /**
- * Returns the mode bits that are shared with other peers. The owner can always read a copy, and other users can never
- * write to it.
+ * Returns the permission bits to publish for a file with this mode. They always let the owner read the copy, and never
+ * let other users write to it.
  */
 export function toPublishedMode(mode: number): number {
   return (mode & 0o755) | 0o400

@@ -58,7 +58,7 @@ export class Trash implements BackupStore {
   readonly #limits: TrashLimits
   /**
    * The trash directory's name without its random suffix. The suffix isn't recorded in the journal, because a web
-   * server may expose the journal, which would reveal the path to the deleted files.
+   * server may expose the journal, and anyone could then find the deleted files.
    */
   readonly #dirNamePrefix: string
   readonly #cancelSweeps: () => void
@@ -168,8 +168,8 @@ export class Trash implements BackupStore {
   }
 
   /**
-   * Evicts older copies to make room for a new one. Resolves to false if the new copy alone would use more than half of
-   * the available disk space.
+   * Evicts older copies to free disk space for a new one. Resolves to false if the new copy alone would use more than
+   * half of the available disk space.
    */
   async #makeSpaceForCopy(bytes: number, freed: number): Promise<boolean> {
     const free = await this.#readFreeBytes()
@@ -211,7 +211,8 @@ export class Trash implements BackupStore {
     mkdirSync(directory, { recursive: true, mode: 0o700 })
     const [root = join(directory, this.#dirNamePrefix + randomBytes(12).toString('hex'))] = this.#findTrashDirs()
     mkdirSync(root, { recursive: true, mode: 0o700 })
-    // The user has deleted the trash, so rescan to stop counting its copies.
+    // If there was a trash directory before, the user has deleted it. Rescan, so that its copies no longer count toward
+    // the limits.
     if (this.#root !== undefined) this.#sweep()
     return (this.#root = root)
   }
@@ -259,7 +260,7 @@ export class Trash implements BackupStore {
     await this.#shrinkTo(half)
   }
 
-  /** Evicts copies to free disk space, and warns if that removes the last copy of any file. */
+  /** Evicts copies until the trash is at most `bytes` in size. Warns if that removes the last copy of any file. */
   async #shrinkTo(bytes: number): Promise<void> {
     await this.#evictDownTo(bytes, this.#olderCopies)
     if (this.#totalBytes <= bytes) return
@@ -273,8 +274,8 @@ export class Trash implements BackupStore {
   async #readFreeBytes(): Promise<number> {
     const stats = await statfs(dirname(this.#deps.journal)).catch(() => undefined)
     if (!stats?.blocks) return Infinity
-    // The block count is in units of `frsize`, which older Node.js versions don't provide. On virtiofs, `bsize` is far
-    // larger.
+    // The block count is in units of `frsize`. Older Node.js versions don't provide that field, so fall back to
+    // `bsize`, although it is far larger on virtiofs.
     return stats.bavail * ((stats as { frsize?: number }).frsize || stats.bsize)
   }
 

@@ -9,8 +9,8 @@ import { type DirectoryIdentity, identifyParentDir } from './directory-identity.
 import { journalPrefix, tempFilePrefix } from './name.js'
 
 /**
- * Matches the internal entries of a Kubernetes volume. The files are in a timestamped directory, `..data` links to that
- * directory, and each visible name links into `..data`.
+ * Matches the internal entries of a Kubernetes volume. In such a volume, the files are stored in a timestamped
+ * directory, `..data` is a symlink to that directory, and each visible name is a symlink into `..data`.
  */
 const kubernetesInternalPattern = /^\.\.(data|data_tmp|\d{4}(_\d\d){5}\.\d+)$/
 
@@ -47,8 +47,8 @@ export interface TreeHandlers {
 /**
  * Watches a directory tree, using one `fs.watch` watcher per directory. Names are relative paths with `/` separators.
  *
- * The cost of an event doesn't depend on the size of its directory, unlike in file watching libraries, which reread the
- * whole directory.
+ * File watching libraries reread the whole directory on each event. This class doesn't, so the cost of an event is
+ * independent of the size of its directory.
  */
 export class WatchedTree {
   /**
@@ -215,7 +215,7 @@ export class WatchedTree {
 
   #handleEvent(dir: string, type: string, entry: string | null): void {
     WatchedTree.eventCount++
-    // An event for the watched directory itself carries that directory's name.
+    // An event about the watched directory itself has that directory's name as its filename.
     const mayBeAboutDir = entry === basename(dir || this.realRoot)
     const isAboutRoot = dir === '' && mayBeAboutDir
     if (entry === null || isAboutRoot || entry.includes('\uFFFD')) this.#handlers.onChange(dir, 'certain')

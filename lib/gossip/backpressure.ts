@@ -3,7 +3,7 @@ import type { Components } from './components.js'
 import type { GossipConfig } from './config.js'
 import type { EffectQueue } from './effect-queue.js'
 
-/** The advice in overload errors. It covers every kind of write, because they all share one send backlog. */
+/** The hint in overload errors. It applies to every kind of write, because they all share one send backlog. */
 export const overloadErrorHint =
   "wait for the peer's drain event before you write more, or await each publish() in pub/sub"
 
@@ -19,7 +19,7 @@ export class Backpressure {
   rejectedWrites = 0
   readonly #config: GossipConfig
   readonly #effects: EffectQueue
-  /** Whether a writer is waiting for a `drain` notice. */
+  /** Whether a writer is waiting for the `drain` event. */
   #isSaturated = false
 
   constructor(config: GossipConfig, effects: EffectQueue) {
@@ -36,7 +36,7 @@ export class Backpressure {
     throw new TelepathineError('ERR_OVERLOAD', `the send backlog is full at ${pending} bytes; ${overloadErrorHint}`)
   }
 
-  /** Call this after a write. If it returns false, the writer should wait for the `drain` notice. */
+  /** Call this after a write. If it returns false, the writer should wait for the `drain` event. */
   canAcceptMore(sender: Sender | undefined): boolean {
     if (sender === undefined || sender.broadcast.pendingBytes < this.#getSendBudget(sender)) return true
     this.#isSaturated = true
@@ -44,7 +44,7 @@ export class Backpressure {
     return false
   }
 
-  /** Emits the `drain` notice once the backlog has dropped below half of the send budget. */
+  /** Emits the `drain` event once the backlog has dropped below half of the send budget. */
   tick(sender: Sender): void {
     if (!this.#isSaturated || sender.broadcast.pendingBytes * 2 >= this.#getSendBudget(sender)) return
     this.#isSaturated = false

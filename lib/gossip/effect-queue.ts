@@ -19,7 +19,10 @@ export function createTrafficCounters(): Record<TrafficClass, TrafficCounter> {
   return { news: { messages: 0, bytes: 0 }, repair: { messages: 0, bytes: 0 }, liveness: { messages: 0, bytes: 0 } }
 }
 
-/** These notices aren't about a specific peer, but must not overtake the pending key notices of any peer. */
+/**
+ * The kinds of events (`Notice`) that aren't about a specific peer. They must not be delivered before the pending key
+ * changes of any peer.
+ */
 const globallyOrderedNotices: ReadonlySet<Notice['kind']> = new Set(['joined', 'omitted'])
 
 const noEffects: Effects = { sends: [], notices: [], links: undefined, drops: [] }

@@ -8,7 +8,7 @@ import type { OmissionCause } from './state/omissions.js'
 export interface Effects {
   /** Messages to other peers. */
   readonly sends: Send[]
-  /** Changes that the user can observe. */
+  /** Internal events that describe changes the user can observe. */
   readonly notices: Notice[]
   /** The names of all peers that need an open connection, or undefined if they haven't changed. */
   links: readonly string[] | undefined
@@ -60,7 +60,7 @@ export interface ExpiredNotice {
   readonly deadline: number
 }
 
-/** A change that the user can observe. Values are still encoded. */
+/** An internal event that describes a change the user can observe. Values are still encoded. */
 export type Notice =
   | SetNotice
   | DeleteNotice

@@ -9,7 +9,10 @@ import { startTimeKey } from './state/start-key.js'
 import { copyValue, viewValue } from './state/value-heap.js'
 import type { LogRecords } from './tables/log-records.js'
 
-/** Routes the changes in every log: to the application as notices, or to the component that they concern. */
+/**
+ * Routes the changes in every log, either to the application as events (`Notice`), or to the component that handles
+ * them.
+ */
 export class LogListener implements KeyLogListener {
   readonly #runState: Readonly<RunState>
   readonly #effects: EffectQueue
@@ -91,8 +94,8 @@ export class LogListener implements KeyLogListener {
   }
 
   /**
-   * If the log's owner started after this peer, all of its events were meant for this peer, so any gap in them is
-   * reported as missed events. A start time in the future is ignored, because it means that a clock is wrong.
+   * Enables the reporting of missed events for a log whose owner started after this peer, since this peer should
+   * receive all of that owner's events. A start time in the future is ignored, because it means that a clock is wrong.
    */
   #expectEventsIfStartedLater(log: KeyLog): void {
     const { running, startedAt, now } = this.#runState

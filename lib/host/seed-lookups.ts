@@ -11,11 +11,15 @@ const log = createDebug('telepathine:host')
 /** The interval between lookups of a hostname, and between calls to the seed function. */
 export const seedPollIntervalMs = 5_000
 /**
- * The lookup interval for a hostname that has no live peer behind it. It is shorter because the seed may restart at a
- * new address, and then waits only 5 s for other peers to connect.
+ * The DNS lookup interval for a seed hostname that doesn't lead to any live peer. It is shorter than the normal
+ * interval because the seed may restart at a new address, and a restarted seed waits only 5 s for other peers to
+ * connect.
  */
 const fastPollIntervalMs = 1_000
-/** Initial retry delay while no addresses are known yet. It doubles until the next periodic lookup takes over. */
+/**
+ * The initial retry delay while no seed addresses are known yet. It doubles with each retry, until the regular polling
+ * takes over.
+ */
 export const initialRetryDelayMs = 100
 
 /** Dependencies of {@link SeedLookups}. */
@@ -130,8 +134,8 @@ export class SeedLookups {
     this.#updateBusyState()
     if (addresses === undefined) return
     const listed = addresses.map((each) => (seeds.isOwn(each, name) ? name : each))
-    // If this peer's name is a hostname, it doesn't know its own IP address. Any of these addresses may be its own, so
-    // treat it as one of the seeds.
+    // A peer that is named by a hostname doesn't know its own IP address. Any of these addresses may be its own, so
+    // assume that this peer is one of the seeds.
     if (listed.length > 1 && isIP(parseAddress(name).host) === 0) listed.push(name)
     if (!this.#isStopped) this.#deps.onAddresses(seed, listed)
   }

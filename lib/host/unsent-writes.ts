@@ -11,8 +11,8 @@ export class UnsentWrites {
   readonly #transport: Transport
   readonly #latestVersion: () => number
   /**
-   * For each peer, a function that checks whether the latest message with tracked writes is still queued in the
-   * transport.
+   * Maps each peer to a function that checks whether the transport still has unsent data for it, up to the latest
+   * message that contained tracked writes.
    */
   readonly #queueChecksByPeer = new Map<string, () => boolean>()
   /** The version up to which the local log has been passed to the transport. */
@@ -49,7 +49,8 @@ export class UnsentWrites {
     const version = this.#latestVersion()
     let waiting: (() => boolean)[] | undefined
     return () => {
-      // Versions restart with each incarnation, so the latest version may now be lower than the marked one.
+      // Versions restart with each incarnation, so the latest version may now be lower than the `version` captured
+      // above.
       if (this.#sentVersion < Math.min(version, this.#latestVersion())) return true
       waiting ??= this.#pendingQueueChecks()
       return waiting.some((isQueued) => isQueued())

@@ -20,8 +20,8 @@ const selectionHeaders = ['x-telepathine-target', 'x-telepathine-tags', 'x-telep
  * Whether a task should be stored in the queue instead of being sent directly to a worker. A task is stored if its
  * headers require the queue, or if the client sent `Prefer: respond-async` and the service has durable workers.
  *
- * If the headers ask for both the queue and a direct call, this emits a process warning, and the task is never stored
- * without `Prefer: respond-async`.
+ * If the headers ask for both the queue and a direct call, this emits a process warning. Such a task can only be stored
+ * if the client also sent `Prefer: respond-async`.
  */
 export function isDurableTask(work: Dispatcher, exchange: Exchange, name: string): boolean {
   const given = (headers: readonly string[]): string | undefined => headers.find((each) => exchange.header(each))
@@ -54,7 +54,7 @@ function hasQueryFlag(exchange: Exchange, name: string): boolean {
   return exchange.query(name) === 'true'
 }
 
-/** Stores a task in the queue and responds with its token. The token remains valid after this peer shuts down. */
+/** Stores a task in the queue and responds with its job ID (token). The ID remains valid after this peer shuts down. */
 export async function enqueueTask(work: Dispatcher, exchange: Exchange, name: string, input: unknown): Promise<void> {
   const token = await work.enqueue(name, input, parseEnqueueOptions(exchange))
   const headers = { location: `${exchange.root}/jobs/${token}`, 'preference-applied': 'respond-async' }

@@ -63,13 +63,14 @@ const headers: readonly (readonly [name: string, value: string])[] = [
 ]
 
 /**
- * A request that ignores all upgrades except WebSocket, as RFC 9110, 7.8 allows. For example, Java's client sends
- * `UpgradeEventArgs: h2c`, which Node.js would otherwise treat as an upgrade, leaving the body unread.
+ * A request class that ignores all protocol upgrades except WebSocket, as RFC 9110, section 7.8 allows. For example,
+ * Java's HTTP client sends `Upgrade: h2c`. Node.js would otherwise treat that request as an upgrade, and leave its body
+ * unread.
  */
 class GatewayRequest extends IncomingMessage {
   /**
-   * Uses `declare` because the `IncomingMessage` constructor sets `upgrade`, and a field initializer would then
-   * overwrite the value.
+   * The backing field for `upgrade`. It uses `declare` because the `IncomingMessage` constructor sets `upgrade`, and a
+   * field initializer would then overwrite the value.
    */
   declare private hasUpgrade: boolean
 

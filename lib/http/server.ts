@@ -112,9 +112,11 @@ export class HTTPServer implements HTTPService {
   }
 
   /**
-   * Marks a request as one that a graceful shutdown waits for, and reports requests other than GET to the `PortCloser`.
-   * Event streams are not awaited. Neither are GET requests that arrive during the grace period, because monitoring
-   * tools keep polling and proxies can safely retry a GET.
+   * Registers a request so that a graceful shutdown waits for its response. Requests other than GET are also reported
+   * to the shutdown logic in `PortCloser`.
+   *
+   * Shutdown doesn't wait for event streams, or for GET requests that arrive during the grace period, because
+   * monitoring tools keep polling and proxies can safely retry a GET.
    */
   #onRouteStart(port: PeerPort, { method, responses }: Route, response: ServerResponse): void {
     if (method !== 'GET') PortCloser.of(port).onRequest()

@@ -47,9 +47,9 @@ export class CounterGrowthMonitor {
   /** The counter that most recently reached half of `maxShares`, if it is still that large. */
   #oversizedCounter: Table | undefined
   /**
-   * The number of shares per counter that is normal for this cluster, based on its number of peers and writer IDs. It
-   * never decreases, because an ID that is being handed from one peer to another would be missing from the current
-   * count.
+   * The expected number of shares per counter, based on the cluster's number of peers and of writer IDs (the IDs under
+   * which shares are stored). It never decreases, because the current count misses any ID that is being handed off
+   * between peers.
    */
   #expectedSharesPerCounter = 1
   #isRunning = false
@@ -99,8 +99,8 @@ export class CounterGrowthMonitor {
   }
 
   /**
-   * Reports a warning if counter shares use too much memory. The check repeats as long as there are many shares,
-   * because even if they stop growing, maps can use up the rest of `maxSharedBytes`.
+   * Reports a warning if counter shares use too much memory. The check repeats for as long as there are many shares,
+   * even if their number is stable, because maps can use up the rest of `maxSharedBytes`.
    */
   check(): void {
     const { gossip, clock, reporter } = this.#deps
@@ -126,8 +126,8 @@ export class CounterGrowthMonitor {
     // If every restart adds shares to the `persistShared` directory, warn regardless of the cluster's size, because the
     // process may never run long enough to learn how many peers there are.
     const growsDisk = lastWrites.areTablesSaved && (!view.config.counterHandoff || writerIds.hasCreatedIdBeforeJoin)
-    // Peers that never increment a counter make `#expectedShares` too high, so ignore it once half of `maxSharedBytes`
-    // is used.
+    // Once half of `maxSharedBytes` is used, warn regardless of `#expectedSharesPerCounter`. That estimate is too high
+    // if some peers never increment a counter.
     const isGrowing =
       view.hasJoined && (2 * valueBytes >= limitBytes || this.#hasTooManyShares(this.#expectedSharesPerCounter))
     if (!growsDisk && !isGrowing) return undefined

@@ -94,8 +94,8 @@ export class Counter extends EventEmitter<CounterEvents> {
     }
     const previousShare = table === undefined ? 0 : shareAt(table, table.find(writerId))
     const share = previousShare + amount
-    // Only check the sum for overflow if the amount is huge, because near the largest double, smaller amounts are lost
-    // to rounding.
+    // Only a huge amount can overflow the total, because near the largest double, smaller amounts are lost to rounding.
+    // Skip the check for all other amounts.
     const mayOverflow = table !== undefined && Math.abs(amount) > 1e290
     if (
       !Number.isFinite(share) ||

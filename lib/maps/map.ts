@@ -52,8 +52,8 @@ export interface SharedMapEvents<V = unknown> {
 }
 
 /**
- * The part of `maxValueBytes` that is reserved for a value's flags and its writer's name. They need that space when the
- * value is copied to another peer's log for compatibility with release 1.1.0.
+ * The bytes of `maxValueBytes` that are reserved for a value's flags and its writer's name. For compatibility with
+ * release 1.1.0, a value can be copied to another peer's log, and the copy includes these fields.
  */
 const legacyRecordOverheadBytes = recordHeaderBytes - stampBytes + 2 + maxNameBytes
 

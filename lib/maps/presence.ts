@@ -244,8 +244,8 @@ interface PeerEntries extends PeerSession {
  */
 export class PresenceTracker {
   /**
-   * The number of peer sessions that have ended while they had entries. Presence lists use it to invalidate their
-   * cached size.
+   * Incremented whenever a peer that has presence entries goes away (see {@link PeerSession}). Presence lists use this
+   * to invalidate their cached size.
    */
   endedSessionCount = 0
   readonly #deps: PresenceTrackerDeps
@@ -387,8 +387,8 @@ export class PresenceTracker {
   readonly #runSlice = (): void => {
     const wasIdle = this.#timeSlicedTasks.isIdle
     this.#timeSlicedTasks.run()
-    // Run once more after the last task has finished. That idle run resets the step budget, so that the next task can
-    // start immediately.
+    // Schedule one more time slice after the last task has finished. That empty slice resets the scheduler's work
+    // budget, so that the next task can start immediately.
     this.#cancelSlice = wasIdle ? undefined : this.#deps.after(0, this.#runSlice)
   }
 

@@ -14,8 +14,8 @@ import { Presence, PresenceTracker } from './presence.js'
 import { SharedTables, type SharedDataDeps } from './shared-tables.js'
 
 /**
- * The cost of reading a counter, in the steps by which a streamed HTTP response is time-sliced. One step encodes one
- * piece of the response.
+ * The cost of reading one counter, relative to encoding one chunk of a streamed HTTP response (a step). The HTTP server
+ * counts steps to decide when to yield to the event loop.
  */
 const counterReadCostSteps = 48
 
@@ -103,8 +103,9 @@ export class SharedRegistry implements PeerObserver {
   }
 
   /**
-   * Yields each counter's name and value, without creating {@link Counter} objects. Each counter is followed by
-   * `stepsPerCounter` undefined values, so that a time-sliced consumer accounts for the cost of reading it.
+   * Yields each counter's name and value, without creating {@link Counter} objects. After each counter, it yields
+   * undefined `counterReadCostSteps` times. This makes a consumer that limits its steps per event loop iteration
+   * account for the cost of the read.
    */
   *walkCounters(): Iterable<{ readonly name: string; readonly value: number } | undefined> {
     // Iterate over a copy, so that the walk finishes even if counters keep being added.
@@ -175,7 +176,11 @@ export class SharedRegistry implements PeerObserver {
     return entry === undefined ? 0 : readTimestamp(entry.record)
   }
 
-  /** Deletes a key on all peers that have adopted it with `believe`. `timestamp` is that of the deleted value. */
+  /**
+   * Deletes a key on all peers that have adopted it with `believe`.
+   *
+   * @param timestamp the timestamp of the deleted value
+   */
   recordBeliefDeletion(key: string, timestamp: number): void {
     try {
       this.tables.deleteAfterTimestamp(this.#beliefDeletions, key, beliefTombstoneTtlMs, timestamp)
@@ -185,7 +190,8 @@ export class SharedRegistry implements PeerObserver {
   }
 
   started(): void {
-    // Defer this, because the peer's problem list is only enabled after this hook has run, and would miss a warning.
+    // Defer starting the monitor, because the peer only starts recording problems after this hook has run, and would
+    // miss an earlier warning.
     this.tables.defer(() => this.tables.growthMonitor.setRunning(true))
   }
 
@@ -195,8 +201,8 @@ export class SharedRegistry implements PeerObserver {
   }
 
   /**
-   * Checks for excessive counter shares one last time. This covers a cancelled start, in which the peer never ran but
-   * did load the saved shares.
+   * Checks for excessive counter shares one last time. This matters if startup was cancelled: the saved shares have
+   * then been loaded, but the periodic check has never run.
    */
   stopped(): void {
     this.tables.growthMonitor.check()

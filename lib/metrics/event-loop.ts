@@ -56,8 +56,8 @@ export class EventLoopMonitor {
     this.#pastDelaySum += totalDelaySeconds(this.#previousWindow)
     this.#previousWindow = ending
     this.#currentWindow = startHistogram()
-    // Keep the old histogram running briefly. It has yet to record any stall that delayed this timer, and the new one
-    // records nothing before its first tick.
+    // Keep the old histogram running briefly, so that it records any stall that delayed this rotation. The new
+    // histogram would miss that stall, because it records nothing before its first sample.
     setTimeout(() => setImmediate(() => ending?.disable()), resolutionMs).unref()
   }
 

@@ -52,9 +52,9 @@ export function withZeroCounts(
 }
 
 /**
- * Returns the names of the expected services or apps that have no counts yet, so that they can be exported as 0. Only
- * `max` names get their own label value, and names with counts take priority. Any that don't fit are represented by
- * `_other`.
+ * Returns the expected services or apps that have no counts yet, so that their metrics can be exported as 0. At most
+ * `max` names get their own label value, and names that have counts take priority. The remaining names are grouped
+ * under `_other`.
  */
 export function namesWithoutCounts(
   counted: ReadonlyMap<string, unknown>,

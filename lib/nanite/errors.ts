@@ -35,7 +35,7 @@ export class LostPushError extends CallError {
 
 /**
  * Emits errors as `error` events on a peer. Lost pushes, and errors that have no listener, are also passed to the
- * peer's warning `Reporter`.
+ * peer's `Reporter`, which handles warnings.
  */
 export class PeerErrorReporter {
   readonly #peer: Telepathine

@@ -147,7 +147,8 @@ export class FileExchange {
       async (offer, call) => {
         const { id, bytes, destination, meta, mode } = this.#checkOffer(offer)
         const data = await this.#downloadFile(id, bytes, call)
-        // Don't write a file whose call has ended, because it could overwrite a file that was sent later.
+        // Don't write the file if the sender's call has already ended, because the file could overwrite one that was
+        // sent later.
         const mayReplace = async (): Promise<boolean> => !call.signal.aborted
         await (await directory)?.write(destination, data, Date.now(), { mode, mayReplace })
         call.signal.throwIfAborted()
@@ -184,8 +185,8 @@ export class FileExchange {
   }
 
   /**
-   * Sends a file once the `earlier` broadcast to the same destination has finished, so that a large file can't
-   * overwrite a small one that was sent later.
+   * Sends a file once the `earlier` broadcast to the same destination has finished. Otherwise, a large file could
+   * arrive last and overwrite a small one that was sent after it.
    */
   async #sendAfter(earlier: Promise<unknown> | undefined, broadcast: FileBroadcast): Promise<FileDelivery> {
     await earlier?.catch(() => undefined)

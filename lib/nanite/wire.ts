@@ -7,12 +7,15 @@ import { Keyed, defaultKey } from './keyed.js'
 export const serviceName = 'nanite'
 
 /**
- * The service for pushes, offered by agents that advertise a capacity. Its input is an encoded request. It replies with
- * `accepted` and later `done`, or with a key of {@link pushFailures} at any point.
+ * The name of the service that receives pushes. Only agents that advertise a capacity offer it. Its input is an encoded
+ * request. It replies with `accepted` and later `done`, or with an error code from {@link pushFailures} at any point.
  */
 export const pushServiceName = 'nanite push'
 
-/** The reasons why an agent can fail to finish a push. Only `ERR_PEER_LOST` means that the action had started. */
+/**
+ * The error codes for a push that an agent didn't finish, each with its message. Only `ERR_PEER_LOST` means that the
+ * action had started.
+ */
 export const pushFailures = {
   ERR_BUSY: 'is full',
   ERR_DENIED: 'denied it',

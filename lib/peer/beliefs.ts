@@ -112,8 +112,8 @@ export class Beliefs {
     this.#isSliceScheduled = true
     this.#deps.clock.soon(() => {
       this.#isSliceScheduled = false
-      // A new `Slices` has a full budget for the next time slice. If the peer has stopped, pending work can be dropped,
-      // because the peer receives all keys again when it restarts.
+      // If no work is pending, replace the scheduler to reset its step budget. Replace it also if the peer has stopped.
+      // That drops the pending work, which is safe because the peer receives all keys again when it restarts.
       if (this.#slices.isIdle || !this.#deps.isRunning()) this.#slices = new Slices()
       else {
         this.#scheduleSlice()

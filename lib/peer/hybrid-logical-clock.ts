@@ -16,8 +16,8 @@ export const stampBytes = 7
  */
 const ticksPerMs = 1_024
 /**
- * Stamps more than 24 hours ahead of the wall clock are ignored, so that one wrong clock can't advance every peer's
- * clock.
+ * The maximum clock skew. Remote timestamps that are more than 24 hours ahead of the wall clock don't advance this
+ * clock, so that one machine with a wrong time can't affect every peer.
  */
 const maxSkewTicks = 24 * 3_600_000 * ticksPerMs
 
@@ -26,7 +26,10 @@ const maxSkewTicks = 24 * 3_600_000 * ticksPerMs
  * for logical increments.
  */
 const maxWallClockTimestamp = 2 ** 52
-/** Timestamps up to this value are reserved for default values in shared maps, one for each millisecond until 2109. */
+/**
+ * Timestamps up to this value are reserved for values written with a shared map's `setDefault`, so that any ordinary
+ * write overrides them. The range has one timestamp for each millisecond until 2109.
+ */
 const maxSetDefaultTimestamp = maxWallClockTimestamp / ticksPerMs
 
 /** One peer's hybrid logical clock. */
@@ -34,8 +37,8 @@ export class HybridLogicalClock {
   readonly #wallClock: () => number
   #lastTimestamp = 0
   /**
-   * Remote timestamps below this value skip the clock skew check, because they are within a millisecond of one that has
-   * passed it.
+   * Remote timestamps below this value skip the clock skew check, because they are at most a millisecond later than a
+   * timestamp that has already passed the check.
    */
   #skewCheckedUntil = 0
 
@@ -45,16 +48,17 @@ export class HybridLogicalClock {
   }
 
   /**
-   * Writes a timestamp at the start of `bytes`. It is later than all timestamps written or seen so far, and later than
-   * `known`, the timestamp of the value being replaced. `known` never advances the clock, however far ahead it is.
+   * Writes a new timestamp at the start of `bytes`. The timestamp is later than all those written or seen so far. It is
+   * also later than `known`, which is the timestamp of the value being replaced, but `known` never advances the clock
+   * itself.
    */
   write(bytes: BorrowedBytes, known = 0): void {
     writeTimestamp(bytes, Math.max(this.#nextTimestamp(), known + 1))
   }
 
   /**
-   * Returns the next timestamp for a write to a shared table. It exceeds the timestamps of all default values, even on
-   * a machine whose clock starts in 1970.
+   * Returns the next timestamp for an ordinary write to a shared table. The result is always above the range reserved
+   * for `setDefault`, even if the machine's wall clock has been reset to 1970.
    */
   nextTableTimestamp(): number {
     const stamp = this.#nextTimestamp()
@@ -62,8 +66,8 @@ export class HybridLogicalClock {
   }
 
   /**
-   * Returns the timestamp for a default value in a shared map. These timestamps decrease over time, so the earliest
-   * default wins.
+   * Returns the timestamp for a shared map's `setDefault` write. These timestamps decrease over time, so the earliest
+   * such write wins.
    */
   stampForDefault(): number {
     return Math.max(1, maxSetDefaultTimestamp - Math.max(0, Math.floor(this.#wallClock())))

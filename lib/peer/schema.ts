@@ -34,8 +34,8 @@ export interface Schema {
 // oxlint-disable-next-line typescript/no-explicit-any -- no other type is assignable in both directions
 export type Unchecked = any
 
-// Each conditional type below depends only on the schema. Without a schema, the compiler therefore reduces it to plain
-// types before it sees any argument, so subclasses and mocks don't need the types in this file.
+// The conditional types below test only the schema, never an argument. Without a schema, the compiler can therefore
+// resolve them to plain types up front, so subclasses and mocks don't need the types in this file.
 
 /** Evaluates to `Typed` if there is a schema, even an empty one, and to `Plain` otherwise. */
 export type IfSchema<S, Typed, Plain> = [Schema, keyof Schema] extends [S, keyof S] ? Plain : Typed

@@ -3,9 +3,9 @@ import type { Notice } from '../gossip/effects.js'
 import type { PeerPort } from '../peer/port.js'
 
 /**
- * The gossip notices that may indicate a lost event. The `missed` notice alone isn't enough, because it relies on the
- * sender's log, which is lost in a restart or crash. Also, a peer that is declared dead may keep publishing behind a
- * partition and never return.
+ * The internal gossip events (notices) after which this peer may have missed a published message. The `missed` notice
+ * alone isn't enough, because it relies on the sender's log, which is lost in a restart or crash. Also, a peer that is
+ * declared dead may keep publishing behind a partition and never return.
  */
 const gapNoticeKinds = new Set<Notice['kind']>([
   'missed',

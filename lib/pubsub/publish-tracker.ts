@@ -20,8 +20,8 @@ export class PublishTracker {
   readonly #port: PeerPort
   #currentBatch: { readonly sent: Promise<void>; readonly steps: (() => void)[] } | undefined
   /**
-   * The batches whose delivery is currently being polled. `#queuedBatches` holds those published since polling started.
-   * Both are oldest first.
+   * The batches that are waiting to be sent, oldest first. `#polledBatches` are the ones being polled now, and
+   * `#queuedBatches` were published after that polling started.
    */
   #polledBatches: PublishedBatch[] = []
   #queuedBatches: PublishedBatch[] = []
@@ -81,8 +81,9 @@ export class PublishTracker {
   }
 
   /**
-   * Returns a function that tells whether messages published before the peer joined are still unsent. Such messages
-   * aren't broadcast, so only receipts show that the other peers have fetched them.
+   * Returns a polling function for messages that were published before the peer joined. The function returns true while
+   * they are still undelivered. Such messages aren't broadcast, so only receipts (acknowledgments) show that the other
+   * peers have fetched them.
    */
   #trackByReceipts(dueAt: number): () => boolean {
     const port = this.#port

@@ -28,7 +28,7 @@ export function nextAttempt(attempt: number, counting: AttemptCounting): number 
   return counting === 'counted' ? attempt + 1 : attempt
 }
 
-/** Returns the number of attempts so far, including the current delivery if it is `counted`. */
+/** Returns the number of attempts made so far. The current delivery is included if `counting` is `counted`. */
 export function attemptsMade(attempt: number, counting: AttemptCounting): number {
   return Math.max(0, nextAttempt(attempt, counting) - firstAttempt)
 }
@@ -39,8 +39,8 @@ export function hasAttemptsLeft(attempt: number, counting: AttemptCounting, atte
 }
 
 /**
- * Returns the attempt number to store for a parked job, which a worker holds but hasn't started. If that worker dies,
- * the number is incremented, so storing it one lower keeps the job from losing an attempt.
+ * Returns the attempt number to store for a parked job, which is a job that a worker holds but hasn't started. The
+ * stored number is incremented if that worker dies, so storing one less keeps the job from losing an attempt.
  */
 export function parkedAttempt(attempt: number): number {
   return attempt - 1

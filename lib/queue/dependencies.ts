@@ -9,8 +9,8 @@ import { reportToAllPeers } from '../common/warnings.js'
 export type DependencyStatus = 'open' | 'dead' | 'done' | 'failed' | 'unknown'
 
 /**
- * Warns that a job will run even though one of its dependencies is unknown and may have failed. The warning is reported
- * as a loss, so every such job is counted rather than only the first.
+ * Warns that a job will run even though one of its dependencies is unknown and may have failed. Setting `lossKind`
+ * makes every such job be counted, rather than only the first.
  */
 export function warnUnknownDependency(service: string, token: string, unknown: string): void {
   reportToAllPeers({

@@ -102,7 +102,7 @@ export interface Delivery {
   readonly token: string
   readonly service: string
   readonly bytes: Uint8Array
-  /** The attempt number that this delivery has if the job runs; see `attempts.ts`. */
+  /** The attempt number that applies if this delivery runs the job; see `attempts.ts`. */
   readonly attempt: number
   /**
    * Whether an earlier consumer may still be running this job. That happens when the engine has lost contact with that
@@ -115,12 +115,12 @@ export interface Delivery {
   /**
    * Whether the job is quarantined because its worker was lost twice while running it; see `quarantine.ts`. Such a job
    * is delivered as not yet started (see {@link EngineControl.park}). The engine delivers no other quarantined job
-   * until this one is settled or its exclusive period times out.
+   * until this delivery ends or `quarantineSlotMs` has elapsed.
    */
   readonly isQuarantined?: boolean
 }
 
-/** Whether a finished delivery uses up an attempt; see `attempts.ts`. */
+/** Whether a delivery that has ended uses up one of the job's attempts; see `attempts.ts`. */
 export type AttemptCounting = 'counted' | 'uncounted'
 
 /** A job that has failed permanently. */
@@ -158,7 +158,10 @@ export interface FoundJob extends Omit<ListedJob, 'bytes' | 'outcome'> {
 export interface PageOptions {
   /** Whether to list the newest jobs first. Supported only for dead letters. */
   readonly isNewestFirst?: boolean
-  /** Whether to return a short or even empty page after skipping many jobs with other job names. */
+  /**
+   * Whether to limit the work per page. If set, the engine may return a short or even empty page once it has skipped
+   * many jobs with other names.
+   */
   readonly isBounded?: boolean
 }
 
@@ -180,13 +183,16 @@ export interface QueueDepth {
 
 export type CountedState = Exclude<keyof QueueDepth, 'service'>
 
-/** Job counts for one job name, obtained by reading a bounded number of rows however many jobs there are. */
+/**
+ * Job counts for one job name. The engine reads a bounded number of rows to compute them, regardless of the size of the
+ * queue.
+ */
 export interface JobCounts extends QueueDepth {
   /** The states whose counts are lower bounds, because counting stopped early. */
   readonly atLeast?: readonly CountedState[]
   /**
-   * Used to compute queue latency. It has one element per priority, for the first waiting job: the time at which that
-   * job became due or, if it was never delayed, its encoded bytes.
+   * The first waiting job of each priority, used to compute queue latency. Each element is the time at which the job
+   * became due, or the job's encoded bytes if it was never delayed.
    */
   readonly heads?: readonly (number | Uint8Array)[]
 }
@@ -198,7 +204,10 @@ export type CancelListener = (delivery: Pick<Delivery, 'id' | 'token'>) => void
 
 /** The handle that an engine returns for a consumer. */
 export interface EngineConsumer {
-  /** Resolves when no more jobs will be delivered. Jobs that were delivered stay held until they are settled. */
+  /**
+   * Stops the consumer, and resolves when no more jobs will be delivered. Jobs that were already delivered stay held
+   * until they are finished, requeued or moved to the dead letters.
+   */
   stop(): Promise<void>
 }
 
@@ -258,8 +267,8 @@ export interface EngineRecords {
    */
   get(name: string): Promise<EngineRecord | undefined>
   /**
-   * Resolves to the names of the records that have changed since an earlier call. If the caller then reads a record and
-   * doesn't see a change yet, the next call MUST report that change. Without this method, each peer reads all records
+   * Resolves to the names of the records that have changed since an earlier call. If the caller then reads a record,
+   * the next call MUST report any change that this read didn't see. Without this method, each peer reads all records
    * every five seconds.
    *
    * @param mark the cursor from the previous call. Pass undefined in the first call, whose `names` is then undefined
@@ -283,10 +292,12 @@ export interface EngineValue {
 }
 
 /**
- * A large set of values that are updated by compare-and-set, such as entity states. They never expire, and no process
- * caches or polls all of them. A group is a well-formed string of 1 to 256 bytes, and a key is one of 1 to 512 bytes. A
- * value can be up to 768 KiB. Concurrent calls share a request or commit where possible, but still succeed or fail
- * individually.
+ * A large collection of values, such as entity states, that are updated by compare-and-set. Values never expire, and no
+ * process caches or polls all of them.
+ *
+ * Each value is identified by a group name (1 to 256 bytes) and a key within that group (1 to 512 bytes). Both must be
+ * well-formed strings. A value can be up to 768 KiB. Concurrent calls share a request or commit where possible, but
+ * still succeed or fail individually.
  */
 export interface EngineValues {
   /** Reads a value. It MUST see every change that any process had confirmed before the call. */
@@ -397,13 +408,14 @@ export interface EngineControl {
   /** Whether a job is waiting, held or a dead letter, or has an outcome that is still stored. */
   has(token: string): Promise<boolean>
   /**
-   * Replaces a waiting or held job with an outcome. If its consumer settles it later, that has no effect. Resolves to
-   * the job's bytes, or to undefined if the job is a dead letter, already has an outcome or is unknown.
+   * Cancels a waiting or held job, and stores `outcome` as its outcome. If the job's consumer later finishes, fails or
+   * requeues it, that has no effect. Resolves to the job's bytes, or to undefined if the job is a dead letter, already
+   * has an outcome or is unknown.
    */
   cancel(token: string, outcome: Uint8Array): Promise<Uint8Array | undefined>
   /**
-   * Calls the listener when a job held by this process is cancelled. The job must still be settled. Returns a function
-   * that removes the listener.
+   * Calls the listener when a job held by this process is cancelled. The consumer must still end the delivery, as for
+   * any other job. Returns a function that removes the listener.
    */
   onCancel(listener: CancelListener): () => void
   rules(): Promise<JobControls>
@@ -420,7 +432,7 @@ export interface EngineControl {
   begin(delivery: Delivery): Promise<boolean>
   /**
    * Gives back the rate limit permit of a job that won't start, so that another job can use it. Called before the
-   * delivery is settled.
+   * delivery ends.
    */
   refund(delivery: Delivery): Promise<void>
   /**
@@ -435,19 +447,19 @@ export interface EngineControl {
 /** Job deduplication. For each ID, at most one job is waiting and at most one is running. */
 export interface EngineDeduping {
   /**
-   * Adds a deduplicated job, and resolves to the token of the job that is then waiting for its ID. Calls for the same
-   * ID take effect in order.
+   * Adds a deduplicated job. Resolves to the token of the waiting job for that deduplication ID, which is either the
+   * new job or an existing one. Calls for the same ID take effect in order.
    *
-   * - If a job is already waiting, it keeps its token. If the new job has `replaces` set, or the waiting job can no
-   *   longer start, it gets the new bytes, delay and priority, and its attempts are reset.
-   * - If a job is held, the new job becomes its *successor*, and is delivered once the held job has finished or become
-   *   a dead letter. If the held job is cancelled, the successor also waits until its consumer has settled it or is
-   *   gone.
+   * - If a job with the ID is already waiting, it keeps its token. It takes on the new job's bytes, delay and priority,
+   *   and its attempts are reset, if `replaces` is set or if it could no longer start.
+   * - If a consumer holds a job with the ID, the new job becomes that job's *successor*. It is delivered once the held
+   *   job has finished or become a dead letter. If the held job is cancelled, the successor also waits until the held
+   *   job's consumer has ended the delivery or is gone.
    */
   add(job: DedupedJob): Promise<string>
 }
 
-/** Lists of jobs by state. */
+/** Lists jobs by state. */
 export interface EngineLists {
   /**
    * Resolves to a page of the jobs with a given job name and state, in the order in which they are due.
@@ -463,7 +475,10 @@ export interface EngineLists {
   ): Promise<JobPage>
   /** Resolves to the jobs with this job name that consumers currently hold. */
   held(service: string): Promise<ListedJob[]>
-  /** Like {@link Engine.depths}, but cheap enough to call every second. */
+  /**
+   * Resolves to the job counts for each job name. Unlike {@link Engine.depths}, it is cheap enough to call every
+   * second.
+   */
   survey(): Promise<JobCounts[]>
 }
 
@@ -500,7 +515,7 @@ export interface EnginePeerRegistry {
 }
 
 /**
- * Describes what has changed in a queue. Notices only reduce latency, because an engine that misses one finds the
+ * A change notification for a queue. Notifications only reduce latency, because an engine that misses one finds the
  * changes the next time it polls.
  */
 export interface QueueNotice {
@@ -517,8 +532,8 @@ export interface QueueNotice {
    */
   readonly hasStaged?: boolean
   /**
-   * Jobs from user transactions that this process has stored even though one of their dependencies is unknown. This
-   * field is not sent to other peers.
+   * Jobs that were added in a user's transaction, and that this process has stored even though one of their
+   * dependencies doesn't exist. This field is not sent to other peers.
    */
   readonly orphans?: readonly { readonly service: string; readonly token: string; readonly unknown: string }[]
 }
@@ -533,7 +548,10 @@ export interface EngineNotices {
   /** Calls the listener with the changes that this process makes. Returns a function that removes the listener. */
   listen(listener: (notice: QueueNotice) => void): () => void
   receive(notice: QueueNotice): void
-  /** Requeues the jobs of a process whose port refuses connections. That process's locks MUST NOT be released. */
+  /**
+   * Called when a process refuses TCP connections, which suggests that it has exited. Requeues its jobs, but MUST NOT
+   * release its locks.
+   */
   refused(process: string): void
 }
 
@@ -546,10 +564,11 @@ export interface DatabaseClient {
 /** Adds jobs within the user's own database transactions. */
 export interface EngineTransactions {
   /**
-   * Stores a job and its blob if and only if the client's transaction commits. It uses a single SQL statement, which is
-   * sent before the method returns, and which blocks only writes with the same `dedupe` ID. In the result, `unknown`
-   * lists the dependencies that may not be visible to this transaction. For a {@link DedupedJob}, `token` is the same
-   * as the result of {@link EngineDeduping.add}.
+   * Stores a job and its blob if and only if the client's transaction commits. This takes a single SQL statement, which
+   * is sent before the method returns. The statement blocks only writes with the same `dedupe` ID.
+   *
+   * In the result, `unknown` lists the dependencies that may not be visible to this transaction. For a
+   * {@link DedupedJob}, `token` is the same as the result of {@link EngineDeduping.add}.
    */
   add(
     client: DatabaseClient,
@@ -587,8 +606,8 @@ export interface Engine extends Capabilities {
   /** The highest supported priority, or 0 if the engine doesn't support priorities. */
   readonly maxPriority: number
   /**
-   * Engine-specific information gathered while opening the queue, for the caller that opened it. It can be cloned
-   * between threads.
+   * Engine-specific information that was gathered while opening the queue, for use by the code that opened it. It can
+   * be cloned between threads.
    */
   readonly setup?: unknown
   /** In a simulation, the random source for tokens, so that a seed reproduces the run. */
@@ -601,9 +620,10 @@ export interface Engine extends Capabilities {
   /** Stores a job. MUST NOT resolve before the job would survive a crash of this process and of the engine. */
   add(job: NewJob): Promise<AddResult>
   /**
-   * Delivers the jobs named `service`, by priority and then oldest first, with at most `concurrency` unsettled jobs at
-   * a time. A held job MUST NOT be delivered to another consumer while this process is alive, even if its event loop is
-   * blocked. If the call rejects, some jobs MAY have been delivered, but the consumer MUST stop automatically.
+   * Starts a consumer, which delivers the jobs named `service` by priority and then oldest first. It holds at most
+   * `concurrency` jobs at a time. A held job MUST NOT be delivered to another consumer while this process is alive,
+   * even if its event loop is blocked. If the call rejects, some jobs MAY have been delivered, but the consumer MUST
+   * stop automatically.
    */
   consume(service: string, concurrency: number, deliver: (delivery: Delivery) => void): Promise<EngineConsumer>
   /**
@@ -620,7 +640,7 @@ export interface Engine extends Capabilities {
   requeue(delivery: Delivery, delayMs: number, counting: AttemptCounting): Promise<void>
   /** Moves a job to the dead letters, with an outcome that is kept as long as the dead letter. */
   bury(delivery: Delivery, outcome: Uint8Array): Promise<void>
-  /** The outcome of a job, or undefined. */
+  /** Resolves to a job's outcome, or to undefined if it has none. */
   outcome(token: string): Promise<Uint8Array | undefined>
   /**
    * Calls the listener if the job already has an outcome, and whenever it may have a new one. Once this resolves, no
@@ -663,8 +683,8 @@ export interface Engine extends Capabilities {
    */
   lost(peer: string): void
   /**
-   * Stops operations from waiting for an unavailable server. Called when the queue starts closing, and only needed by
-   * engines whose operations wait for a server restart.
+   * Makes operations stop waiting for an unavailable server. Called when the queue starts closing. Only engines whose
+   * operations wait for a server restart need this method.
    */
   endOutageWaits?(): Promise<void>
   /** Returns all held jobs to the queue, and releases the engine's resources. */

@@ -34,7 +34,9 @@ export function withFailureInfo<Thrown>(error: Thrown, changes: Partial<FailureI
   return isUnsent ? Object.assign(copy, { maybeExecuted: false }) : copy
 }
 
-/** Returns the error with `maybeExecuted: false`, for an operation that sent no writes. */
+/**
+ * Returns the error with `maybeExecuted: false`. Use this for an operation that is known not to have sent any writes.
+ */
 export function markUnsent<Thrown>(error: Thrown): Thrown | TelepathineError {
   return withFailureInfo(error, { isUnsent: true })
 }

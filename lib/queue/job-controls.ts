@@ -51,7 +51,10 @@ export class JobControlReader {
   }
 }
 
-/** Compares records by content, because revisions restart when a server has lost its records. */
+/**
+ * Compares records by content rather than by revision, because revision numbers start over if a server loses its
+ * records.
+ */
 function hasSameContent(one: EngineRecord | undefined, other: EngineRecord | undefined): boolean {
   if (one?.bytes === undefined || other?.bytes === undefined) return one?.bytes === other?.bytes
   return Buffer.compare(one.bytes, other.bytes) === 0
@@ -102,13 +105,16 @@ export function rateRecordName(service: string): string {
 }
 
 /**
- * Returns the Unix time of the last rate-limited job start from a job name's rate record, or 0 if there is no record.
+ * Decodes a job name's rate limit record, and returns when its last job started, as Unix time. Returns 0 if there is no
+ * record.
  */
 export function getLastJobStartTime(record: EngineRecord | undefined): number {
   return (decodeRecord(record)[0] ?? 0) as number
 }
 
-/** Creates the record that stores the time of a job name's last rate-limited start, as a replacement for `current`. */
+/**
+ * Creates the record that replaces `current`, and stores when the last job with this name started under a rate limit.
+ */
 export function createRateRecord(service: string, current: EngineRecord | undefined, lastStart: number): EngineRecord {
   return encodeRecord(rateRecordName(service), current, [lastStart])
 }

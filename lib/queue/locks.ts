@@ -13,7 +13,10 @@ import type { Engine, EngineLock } from './engine.js'
 
 const defaultWaitMs = 30_000
 const maxNameBytes = 200
-/** How long to wait for a lock to be released, and for functions that hold locks to finish when the queue is closed. */
+/**
+ * Timeout for releasing a lock. It also limits how long closing the queue waits for the functions that hold locks to
+ * finish.
+ */
 const shutdownTimeoutMs = 5_000
 
 /** Options for {@link Queue.lock}. */
@@ -39,7 +42,10 @@ export interface LockHold {
 export class Locks {
   readonly #engine: Engine
   readonly #clock: Clock
-  /** Maps the abort function of each held or requested lock to a promise that resolves when that call has finished. */
+  /**
+   * The held and requested locks. Each key is a function that aborts the `lock` call, and each value is a promise that
+   * resolves when that call has finished.
+   */
   readonly #activeRequests = new Map<(why: TelepathineError) => void, Promise<unknown>>()
 
   constructor(engine: Engine, clock: Clock) {
@@ -54,7 +60,7 @@ export class Locks {
   }
 
   /**
-   * Runs a function while holding a lock. The name starts with a word that identifies the lock's purpose, such as
+   * Runs a function while holding a lock. `name` must start with a prefix that identifies the lock's purpose, such as
    * `lock`.
    */
   async hold<T>(

@@ -1,9 +1,10 @@
 /**
- * A job that crashes its worker costs every job in that process an attempt, and they are all requeued together. To
- * isolate it, a job that has lost its worker twice is *quarantined*, and each process starts such jobs one at a time.
+ * Isolates jobs that crash their worker. Such a crash costs every job in that process an attempt, and they are all
+ * requeued together. A job whose worker has been lost twice is therefore *quarantined*, and each process starts
+ * quarantined jobs one at a time.
  *
- * Quarantined jobs wait in the queue at ranks after those used for priorities. The search for ordinary jobs therefore
- * never has to skip them, and earlier releases treat them as low-priority jobs.
+ * Quarantined jobs are sorted after all other jobs in the queue, below the lowest priority. The search for ordinary
+ * jobs therefore never has to skip them, and earlier releases treat them as low-priority jobs.
  */
 import type { Timers } from '../common/async/timers.js'
 
@@ -11,18 +12,21 @@ import type { Timers } from '../common/async/timers.js'
 export const quarantineThreshold = 2
 
 /**
- * Quarantined jobs normally run one at a time. After one has run for this long, the next starts alongside it, because
- * the first may be waiting for the second.
+ * How long a quarantined job runs alone. After this time, the next quarantined job starts alongside it, because the
+ * running job may be waiting for that job.
  */
 export const quarantineSlotMs = 60_000
 
 /**
- * The first rank for quarantined jobs. A rank is a job's sort order in the queue: ranks 0 to 10 correspond to
- * priorities, and quarantining a job adds this number once or twice.
+ * The lowest rank of a quarantined job. A rank is a job's sort order in the queue. Ranks 0 to 10 correspond to
+ * priorities, and quarantined jobs have an offset added to their rank:
  *
- * It is added once for the quarantined job that a lost worker started last, and twice for all others, so that the
- * likely cause of the crash runs first. Without this order, a job that runs for longer than `quarantineSlotMs` would be
- * hit by every crash of the job after it.
+ * - The offset is `quarantineRank` for the likely cause of a crash, which is the quarantined job that the worker
+ *   started most recently.
+ * - The offset is twice that for all other quarantined jobs, so that they run later.
+ *
+ * Without this order, an innocent job that runs for longer than `quarantineSlotMs` would always still be running when
+ * the faulty job starts, and would die in every crash.
  */
 export const quarantineRank = 11
 
@@ -46,7 +50,9 @@ export class QuarantineSlot<Holder> {
     this.#holder = holder
   }
 
-  /** Releases this holder's slot automatically after {@link quarantineSlotMs}. */
+  /**
+   * Starts a timer that releases the mutex after {@link quarantineSlotMs}. Does nothing unless `holder` has the mutex.
+   */
   startTimeout(holder: Holder): void {
     if (holder !== this.#holder) return
     this.#cancelTimer?.()

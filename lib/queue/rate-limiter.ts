@@ -1,5 +1,6 @@
 /**
- * If a job starts late by up to this much, later jobs make up for the delay, because timers and transactions take time.
+ * Tolerance for late job starts. Timers and transactions take time, so if a job starts up to this late, the following
+ * jobs start correspondingly earlier to maintain the rate.
  */
 export const catchUpMs = 50
 /**
@@ -14,11 +15,11 @@ export const maxReserveAheadMs = 1_000
  */
 export class RateLimiter {
   /**
-   * Set if the shared last start time is too far in the future to be correct. The time at which this process first saw
-   * it (`seenAt`) is then used instead.
+   * Set if the stored time of the last job start is too far in the future to be correct. `seenAt`, the time at which
+   * this process first read that value, is then used in its place.
    */
   #skewedLastStart: { readonly lastStart: number; seenAt: number } | undefined
-  /** The last start time that this process stored. */
+  /** The most recent job start time that this process stored. */
   #ownLastStart: { lastStart: number; readonly intervalMs: number } | undefined
 
   /** Returns when the next job may start. */
@@ -37,8 +38,8 @@ export class RateLimiter {
   }
 
   /**
-   * Uses `count` permits. Returns the new last start time, which must be stored atomically with the read of
-   * `lastStart`.
+   * Uses `count` permits. Returns the new time of the last job start. The caller must store it in the same atomic
+   * operation that read `lastStart`.
    */
   consumePermits(lastStart: number, perSecond: number, now: number, count: number): number {
     const intervalMs = 1_000 / perSecond
@@ -50,15 +51,18 @@ export class RateLimiter {
   }
 
   /**
-   * Gives back an unused permit. Returns the last start time to store, or undefined if another process has used a
-   * permit since.
+   * Gives back an unused permit. Returns the new value to store as the time of the last job start, or undefined if
+   * another process has used a permit in the meantime.
    */
   refund(lastStart: number): number | undefined {
     const own = this.#ownLastStart
     return own?.lastStart === lastStart ? (own.lastStart -= own.intervalMs) : undefined
   }
 
-  /** Returns the time to record for the next start. Idle time doesn't accumulate into a burst. */
+  /**
+   * Returns the start time to record for the next job. Unused permits don't accumulate, so an idle period isn't
+   * followed by a burst.
+   */
   #effectiveStart(lastStart: number, perSecond: number, now: number): number {
     const nextStartAt = this.nextStartAt(lastStart, perSecond, now)
     return nextStartAt >= now - catchUpMs ? nextStartAt : Math.min(now, now - catchUpMs + 1_000 / perSecond)

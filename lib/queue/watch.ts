@@ -2,8 +2,8 @@
 import type { OutcomeListener } from './engine.js'
 
 /**
- * Passes any existing outcome to a watch's listener. The watch must have started before the lookup, or an outcome
- * stored between the two would be missed.
+ * Looks up a job's existing outcome, if any, and passes it to a watch's listener. The watch must have started before
+ * the lookup, or an outcome stored between the two would be missed.
  *
  * @param stopWatching stops the watch. It is called if the lookup fails.
  * @returns `stopWatching`

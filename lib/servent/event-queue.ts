@@ -54,8 +54,8 @@ export class EventQueue {
   }
 
   /**
-   * Stops sending batches, so that none reaches a new servent at the same address. The batch in flight may still be
-   * acknowledged.
+   * Records that the receiving peer is gone. No more batches are sent, so that they can't reach a new servent at the
+   * same address. The batch in flight may still be acknowledged.
    */
   markPeerGone(): void {
     this.#isPeerGone = true

@@ -35,7 +35,9 @@ export class JoinGate {
     return this.#unresponsiveSeeds.size > 0 || !this.#port.hasJoined || this.#isDiscovering()
   }
 
-  /** The seeds that haven't responded, which are reported as missing if a job runs on this node only. */
+  /**
+   * The seeds that haven't responded. If a job runs only on this node, they are reported as missing from its results.
+   */
   get unresponsiveSeeds(): readonly Missing[] {
     return [...this.#unresponsiveSeeds].map((peer) => ({ peer, reason: 'ERR_TIMEOUT' }))
   }

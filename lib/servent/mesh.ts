@@ -38,7 +38,7 @@ export interface MeshHandlers {
   onPeerGone(peer: Peer): void
   /** Called when a peer has emitted an event. */
   onEvent(peer: Peer, onEvent: string, args: readonly unknown[]): void
-  /** Runs a worker on this node, and resolves like {@link Worker.perform}. */
+  /** Runs a worker's function on this node, and resolves to the result of {@link Worker.perform}. */
   runWorker(name: unknown, params: unknown): Promise<readonly unknown[]>
   /** Handles a method invocation, and resolves to the response. */
   onInvocation(peer: Peer | undefined, request: readonly unknown[]): Promise<unknown>
@@ -51,9 +51,9 @@ export interface MeshHandlers {
 /**
  * Connects a servent to the other servents, from `listen` until `close`.
  *
- * A servent is a cluster peer that offers the `servent` service and publishes its ID as a key. Other servents treat it
- * as discovered only once they know both, because the service may become known slightly after the key. Otherwise, a job
- * started from a `peer` listener would miss the new node.
+ * A servent is a cluster peer that offers the `servent` service and publishes its ID as a key. Other servents consider
+ * it discovered only once they have seen both the service and the key. The service can become known slightly later, so
+ * if they relied on the key alone, a job started from a `peer` listener would miss the new node.
  */
 export class ServentMesh {
   readonly telepathine: Telepathine
@@ -208,8 +208,8 @@ export class ServentMesh {
   }
 
   /**
-   * Resolves one event loop iteration after this peer has recovered from a stall, so that the jobs that were waiting
-   * for the recovery have been sent. Returns undefined if this peer isn't recovering from a stall.
+   * Waits until this peer has recovered from a stall, and then for one more event loop iteration, so that the jobs
+   * delayed by the stall have been sent. Returns undefined if this peer isn't recovering from a stall.
    */
   waitForStallRecovery(): Promise<void> | undefined {
     return this.stalls.recovery()?.then(() => new Promise((resolve) => this.#port.clock.soon(resolve)))
@@ -257,8 +257,8 @@ export class ServentMesh {
   }
 
   /**
-   * Whether a seed is yet to be reached, meaning that it matches neither this peer nor a live one. For a hostname, only
-   * the port can be compared.
+   * Whether a seed hasn't been reached yet, meaning that its address matches neither this peer nor a live one. If the
+   * seed is a hostname, only the port can be compared.
    */
   #isPendingSeed(seed: string): boolean {
     const { host, port } = parseAddress(seed)
@@ -281,8 +281,8 @@ export class ServentMesh {
       name: peer.name,
       clock: this.#port.clock,
       stalls: this.stalls,
-      // Use `request` rather than `push`. A push would be acknowledged before the receiver has discovered the sender,
-      // so events that it then dropped would go unreported.
+      // Use `request` rather than `push`. A push would be acknowledged before the receiver has discovered the sender.
+      // If the receiver then dropped the events, the loss would go unreported.
       send: (batch) => this.#dispatcher.request(serviceName, ['events', this.#handlers.id, batch], options),
       onEventsLost: (error, events) => {
         this.#port.reporter.report({

@@ -55,7 +55,10 @@ export class Servent extends EventEmitter {
   readonly #meshHandlers: MeshHandlers
   #mesh: ServentMesh | undefined
   #isListening = false
-  /** Set while the servent is binding its port, or is about to because `connect` was called. */
+  /**
+   * The pending startup. Set while the servent is binding its port, or is about to bind it because `connect` was
+   * called.
+   */
   #startPromise: Promise<void> | undefined
   #closePromise: Promise<void> = Promise.resolve()
 
@@ -315,8 +318,8 @@ export class Servent extends EventEmitter {
   async #close(mesh: ServentMesh): Promise<void> {
     this.#mesh = undefined
     this.#isListening = false
-    // If jobs are waiting for this peer to recover from a stall, send them before stopping, or no other node would
-    // receive them.
+    // If jobs are waiting for this peer to recover from a stall, send them before stopping. Otherwise, no other node
+    // would receive them.
     const stopped = mesh.waitForStallRecovery()?.then(() => mesh.stop()) ?? mesh.stop()
     await Promise.all([this.#closePromise, stopped])
     if (this.#userPeer === undefined) await mesh.telepathine.stop()
@@ -324,8 +327,8 @@ export class Servent extends EventEmitter {
   }
 
   /**
-   * Whether jobs must wait for the servent to join the cluster. If it has no seeds of its own, as with a user-supplied
-   * peer, they wait only until the first other servent is discovered.
+   * Whether jobs must wait for the servent to join the cluster. If the servent has no seeds of its own, as with a
+   * user-supplied peer, jobs wait only until the first other servent is discovered.
    */
   get #isJoining(): boolean {
     const mesh = this.#mesh
@@ -397,8 +400,8 @@ export class Servent extends EventEmitter {
       // that the code makes.
       onEvent: (peer, event, args) => void outsideRequest(() => this.#emit(event, peer, ...args)),
       runWorker: async (name, params) => {
-        // Every node is asked, and those without the worker respond with an empty array. If only the nodes known to
-        // have the worker were asked, a job would miss a worker that has just been created.
+        // A job is sent to every node, and nodes that don't have the worker respond with an empty array. Sending it
+        // only to the nodes known to have the worker would miss a worker that has just been created.
         const worker = this.#workers.get(name as string)
         if (worker === undefined || !Array.isArray(params)) return []
         return outsideRequest(() => worker.perform(params, snapshot))

@@ -129,7 +129,10 @@ function shouldUseReturnValue(
   return isAwaited || hasFixedArity(work)
 }
 
-/** Whether a function's `length` covers all its inputs. `length` ignores defaults, rest parameters and `arguments`. */
+/**
+ * Whether a function's `length` is the true number of arguments that it uses. It may not be if the function has default
+ * or rest parameters, or uses `arguments`.
+ */
 function hasFixedArity(work: (...params: never[]) => unknown): boolean {
   const source = Function.prototype.toString.call(work)
   const [head = ''] = source.split(/\)|=>/, 1)
@@ -144,7 +147,7 @@ export async function runLocally(
   onOutcome: (outcome: NodeOutcome) => void,
 ): Promise<readonly Missing[]> {
   const copies = params.map(localSnapshot)
-  // Run the function asynchronously, as for a job in the cluster.
+  // Run the function asynchronously, to match the behavior of a job that runs in the cluster.
   await Promise.resolve()
   const peer = 'this node'
   const outcome = worker.perform(copies, localSnapshot).then(

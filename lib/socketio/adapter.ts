@@ -231,8 +231,8 @@ export class TelepathineAdapter extends ClusterAdapter {
     acknowledged: (packet: unknown) => void,
   ): void {
     const { flags = {} } = opts
-    // Socket.IO calls `serverCount` next, and waits for that many calls of `counted`, regardless of which servers
-    // respond.
+    // Socket.IO calls `serverCount` right after this method, and expects one call to `counted` per server. Record the
+    // count now, so that the number of calls matches regardless of which servers respond.
     const others = this.#hub.otherLiveServers(this.#server).length
     let clients = 0
     const settled = (error: Error | undefined, responses: readonly AdapterResponse[]): void => {

@@ -20,8 +20,8 @@ interface BufferedMessage extends EarlyMessage {
 }
 
 /**
- * Receives the UIDs of servers that are discovered after a request was sent. They still get the request, so the caller
- * should wait for their responses too.
+ * A listener for Socket.IO servers that are discovered after a request was sent. Those servers still receive the
+ * request, so the requester should wait for their responses too.
  */
 export interface ServerSearchListener {
   found(uid: string): void
@@ -34,7 +34,10 @@ interface ServerSearch {
   readonly group: string
   /** Live peers that will receive the request, but haven't yet sent the list of their Socket.IO servers. */
   readonly peers: Set<RemotePeer>
-  /** When the request was sent. Only set while this peer is still joining, and may therefore discover more peers. */
+  /**
+   * When the request was sent. Only set while the local peer is joining, because it may then discover more peers that
+   * receive the request.
+   */
   at: number | undefined
 }
 
@@ -99,7 +102,8 @@ export class ServerDiscovery {
   }
 
   /**
-   * Stops waiting for a peer's server list in all searches. Call this when the list has arrived or the peer is gone.
+   * Reports a peer's servers to all searches that were waiting for its server list, and stops waiting for that peer.
+   * Call this when the list has arrived or the peer is gone.
    */
   stopWaitingForPeer(peer: RemotePeer): void {
     for (const search of this.#searches) {
@@ -125,8 +129,8 @@ export class ServerDiscovery {
   }
 
   /**
-   * Starts looking for as yet unknown servers in `group` that will receive a request sent now. Returns a function that
-   * cancels the search, or undefined if all servers are already known.
+   * Searches for undiscovered servers in `group`, so that a request sent now can wait for their responses too. Returns
+   * a function that cancels the search, or undefined if all servers are already known.
    */
   search(group: string, remotes: Iterable<RemotePeer>, listener: ServerSearchListener): (() => void) | undefined {
     const peers = new Set([...remotes].filter(({ isAlive, hasServerList }) => isAlive && !hasServerList))

@@ -20,8 +20,7 @@ export const frameHeaderBytes = 26
 export const partHeaderBytes = 4
 
 /**
- * Maximum size of a frame, in bytes. Connections send a frame of up to this size without splitting it, which keeps
- * frames in order.
+ * Maximum size of a frame, in bytes. The connection would split a larger frame, which could then arrive out of order.
  */
 export const maxFrameBytes = 64 * 1024
 const maxPartBytes = 48 * 1024

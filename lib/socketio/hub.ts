@@ -87,8 +87,8 @@ export class AdapterHub implements PeerObserver {
   /** Whether shutdown is waiting for acknowledgments. */
   #isShutdownAwaitingAcks = false
   /**
-   * The number of packets emitted after this peer's final flush on shutdown, which the servers still running on other
-   * peers haven't received.
+   * The number of packets that were emitted too late during shutdown, after the final flush. The servers on other peers
+   * haven't received them.
    */
   #latePacketCount = 0
   #cancelDelayedAck: (() => void) | undefined
@@ -177,8 +177,8 @@ export class AdapterHub implements PeerObserver {
   }
 
   /**
-   * Notifies the listener of servers that will receive a message sent now, but haven't been discovered yet. Returns a
-   * function that cancels the search, or undefined if all servers are already known.
+   * Searches for undiscovered servers that would also receive a message sent now, and reports them to the listener.
+   * Returns a function that cancels the search, or undefined if all servers are already known.
    */
   searchForServers({ group }: LocalServer, searcher: ServerSearchListener): (() => void) | undefined {
     return this.#discovery.search(group, this.#remotePeers.values(), searcher)
@@ -199,9 +199,7 @@ export class AdapterHub implements PeerObserver {
     return !this.#localServers.has(uid)
   }
 
-  /**
-   * Whether `server` can't expect a response from any other server, because it is closed or there are none to reach.
-   */
+  /** Whether `server` is closed or has no other servers to reach, in which case its requests would get no responses. */
   isAlone(server: LocalServer): boolean {
     if (this.isClosed(server)) return true
     return this.#isStopped && !this.#port.isStarting
@@ -536,8 +534,8 @@ export class AdapterHub implements PeerObserver {
   }
 
   /**
-   * Queues a message from a local server for a remote peer. Peers only accept messages from servers that they know, so
-   * if the server has already closed, it is announced as open again until the next flush.
+   * Queues a message from a local server for a remote peer. Peers only accept messages from servers that they know to
+   * be open. If the server has already closed, it is therefore announced as open again until the next flush.
    */
   #enqueueFromServer(
     { uid, group }: Pick<LocalServer, 'uid' | 'group'>,
@@ -592,8 +590,8 @@ export class AdapterHub implements PeerObserver {
   }
 
   /**
-   * Periodically advertises the servers, resends lost messages, and drops the messages kept for peers that haven't
-   * returned.
+   * Runs the periodic tasks: advertises the local servers, resends unacknowledged messages, and drops the messages
+   * buffered for peers that have been down for too long.
    */
   #runMaintenance(): void {
     if (!this.#port.isRunning) return

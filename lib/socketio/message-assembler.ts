@@ -1,8 +1,8 @@
 import { readParts } from './frame.js'
 
 /**
- * For the message size limit, each non-final part is charged at least this many bytes, so that many tiny parts can't
- * exhaust memory. Well-behaved peers send larger parts.
+ * For the message size limit, each part except the last is treated as having at least this many bytes, so that many
+ * tiny parts can't exhaust memory. Well-behaved peers send larger parts.
  */
 const minCountedPartBytes = 32 * 1024
 

@@ -9,7 +9,7 @@ const maxArgumentDepth = maxDepth - 10
 /** A value serialized as JSON, with each binary part replaced by a `{ [marker]: index }` placeholder. */
 type JSONWithBinaries = readonly [text: string, marker: string, binaries: readonly unknown[]]
 
-/** An event's arguments and flags, in the form sent to another server. */
+/** The wire format of an event's arguments and flags, as sent to another server. */
 export interface Payload {
   readonly data: readonly unknown[]
   /**

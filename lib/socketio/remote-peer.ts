@@ -18,8 +18,8 @@ import { maxMessageBytes } from './message.js'
  */
 const maxUnackedBytes = 2 * maxMessageBytes
 /**
- * During the final flush on shutdown, messages are written to a connection until its backlog reaches this size. The
- * rest of the connection's limit is reserved for the last gossip messages.
+ * The backpressure limit for the final flush on shutdown, in bytes of connection backlog. It leaves part of the
+ * connection's buffer free for the last gossip messages.
  */
 const finalFlushBacklogBytes = defaultLimits.maxLinkBytes - (2 << 20)
 
@@ -72,8 +72,8 @@ export class RemotePeer {
    */
   #oldestUnackedSequence = 0
   /**
-   * The sequence numbers of the last buffered message part that carries a client packet (`#lastPacketSequence`), and of
-   * the last one that shutdown must wait for (`#lastAwaitedSequence`).
+   * Sequence numbers of outgoing message parts. `#lastPacketSequence` is the last part that carries a Socket.IO packet,
+   * and `#lastAwaitedSequence` is the last part that shutdown must wait for.
    */
   #lastPacketSequence = 0
   #lastAwaitedSequence = 0
@@ -164,8 +164,8 @@ export class RemotePeer {
     this.#isCongested = false
     this.#writeBufferedParts(finalFlushBacklogBytes)
     this.sendAck()
-    // After stopping, connections only get one second to flush, with no confirmation. Assume that the packets will be
-    // delivered only if the backlog is small.
+    // Assume that the packets will be delivered only if the backlog is small. Once the local peer has stopped, its
+    // connections get just one second to flush, and delivery isn't confirmed.
     return !this.hasUnackedPackets || (this.isAlive && this.#port.backlog(this.name) <= highWaterBytes)
   }
 
@@ -213,9 +213,9 @@ export class RemotePeer {
   /**
    * Handles the acknowledgment in a frame's header. Call this before processing the frame's parts.
    *
-   * If the remote peer starts a new stream without acknowledging anything, it has lost its state for this peer, so the
-   * outgoing stream is closed. An empty acknowledgment alone isn't enough, because a late frame from a replaced
-   * connection can have one too.
+   * Closes the outgoing stream if the remote peer has lost its state for this peer. That shows as a frame that both
+   * starts a new stream and acknowledges nothing. Both signs are required, because a late frame from a replaced
+   * connection can also acknowledge nothing.
    */
   acknowledged({ acknowledged, first }: FrameHeader, frame: Buffer): void {
     const isNewStream = startsStream(frame) && first > this.#assembler.lastReceivedSequence

@@ -41,7 +41,7 @@ export interface AdapterRequest {
 
 interface PendingRequest {
   readonly request: AdapterRequest
-  /** The servers that received the request and haven't been lost since. */
+  /** The servers that the request was sent to, excluding any that have since closed or failed. */
   readonly servers: Set<string>
   /** The servers that haven't responded yet. */
   readonly missing: Set<string>

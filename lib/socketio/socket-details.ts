@@ -30,8 +30,8 @@ function pickSendableFields(name: string, value: unknown): unknown {
 }
 
 /**
- * Returns why `details` can't be encoded, or undefined if it can. It is nested as in a real response, because the
- * encoder limits depth.
+ * Returns the reason why `details` can't be encoded, or undefined if it can. The check wraps `details` as a real
+ * response would, because the encoder limits nesting depth.
  */
 function getEncodingError(details: object): string | undefined {
   try {

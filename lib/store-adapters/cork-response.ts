@@ -17,7 +17,8 @@ const pendingSaves = new WeakMap<CorkableResponse, number>()
 export async function corkUntilSaved(response: CorkableResponse | undefined, save: Promise<void>): Promise<void> {
   if (response?.writableEnded !== false) return save
   const earlier = pendingSaves.get(response) ?? 0
-  // Don't cork again, or a streaming response with overlapping saves would never be uncorked.
+  // An earlier save is still in flight, so don't cork again. Otherwise, a streaming response with overlapping saves
+  // would never be uncorked.
   if (earlier > 0 && response.headersSent === true) return save
   // Cork the underlying stream or socket. On Node.js 24, a response that is corked directly writes the end of its body
   // before the buffered chunks.

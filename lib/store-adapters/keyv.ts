@@ -47,8 +47,8 @@ export function keyvStore(store: Store): KeyvStore {
 const readBatchSize = 100
 
 /**
- * The storage adapter for Keyv 5 and 6. Keyv 6 lets an adapter handle namespaces only if it has all of the methods
- * below, and each one is `async`.
+ * The storage adapter for Keyv 5 and 6. Keyv 6 leaves namespace handling to an adapter only if the adapter has all of
+ * the methods below, and they are all `async`.
  */
 class KeyvAdapter implements KeyvStore {
   /** Keyv 5 provides an iterator only for database dialects that it knows, so this adapter claims to be PostgreSQL. */
@@ -62,8 +62,8 @@ class KeyvAdapter implements KeyvStore {
   }
 
   /**
-   * Detects Keyv 6, the only version that reads this property. It declares no capabilities, so that Keyv 6 passes TTLs
-   * the same way as Keyv 5.
+   * A getter that detects Keyv 6, the only version that reads this property. It returns no capabilities, so that Keyv 6
+   * passes TTLs the same way as Keyv 5.
    */
   get capabilities(): undefined {
     this.#isKeyv6 = true
@@ -84,8 +84,8 @@ class KeyvAdapter implements KeyvStore {
 
   async set(key: string, value: unknown, ttl?: number): Promise<boolean> {
     try {
-      // An oversized value deletes its key, so check the size before calling the store. If the key were deleted only
-      // after the store had rejected the value, a newer value could be removed.
+      // Check the size before calling the store, because an oversized value makes this adapter delete the key. If it
+      // waited for the store to reject the value first, that deletion could remove a newer value.
       encodeValue(value, maxValueBytes)
     } catch (error) {
       if (errorCodeOf(error) === 'ERR_TOO_LARGE') await this.#handleOversizedValue(key)
@@ -165,8 +165,8 @@ class KeyvAdapter implements KeyvStore {
 }
 
 /**
- * Converts a TTL to an expiry time. A `ttl` from an environment variable can be a string, or NaN for none, and Redis
- * accepts both.
+ * Converts a TTL to an expiry time. A `ttl` that comes from an environment variable can be a string, or NaN for no TTL.
+ * Both are accepted, as with Redis.
  */
 function toExpiresAt(ttl: unknown): number | undefined {
   const ttlMs = typeof ttl === 'string' ? Number(ttl) || undefined : ttl

@@ -56,8 +56,8 @@ export class SessionTable {
   async set(id: string, data: WebSession): Promise<void> {
     const [text, next] = [JSON.stringify(data), this.#nextExpiry(data)]
     const isFromRequest = data.req !== undefined
-    // Only update a session that this request has already loaded or saved. If it is missing from the store, it has been
-    // destroyed or has expired, and must not be recreated.
+    // If this request has already loaded or saved the session, update it only if it still exists. A session that is
+    // missing from the store has been destroyed or has expired, and must not be recreated.
     if (isFromRequest && this.#getKnownSession(id, data) !== undefined) {
       return this.#trackWrite(
         id,
@@ -71,8 +71,8 @@ export class SessionTable {
   async touch(id: string, data: WebSession): Promise<void> {
     if (!isKey(id)) return
     const [known, next] = [this.#getKnownSession(id, data)?.expiry, this.#nextExpiry(data)]
-    // Skip a negligible renewal, unless a write for this session is in flight. The response ends when `touch`
-    // completes, so it must wait for an earlier save that the application didn't await.
+    // Skip a renewal that would barely extend the expiry, unless a write for this session is in flight. The response
+    // ends when `touch` completes, so `touch` must wait for any earlier save that the application didn't await.
     if (known !== undefined && isNegligibleRenewal(known, next) && !this.#pendingWrites.has(id)) return
     await this.#updateExistingSession(id, data, next, {
       canSkip: (stored) =>
@@ -109,8 +109,8 @@ export class SessionTable {
       renewed = JSON.stringify({ ...stored, cookie })
       return text ?? renewed
     }
-    // A save reuses the item that was read earlier, which avoids a read. A renewal rereads the session, because a
-    // concurrent request has often renewed it already.
+    // When saving a session, reuse the item that was read earlier, which avoids a read. When only renewing its expiry,
+    // reread the session, because a concurrent request has often renewed it already.
     change[cachedItemSymbol] = text === undefined ? undefined : this.#getKnownSession(id, data)?.item
     try {
       await this.#store.update(id, change, (endsAt = Number.NaN) => {

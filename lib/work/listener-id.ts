@@ -15,8 +15,8 @@ export function networkNamespaceId({ isReal }: PeerPort): string {
 }
 
 /**
- * Returns an ID for where a peer listens. It is derived from the network namespace, plus the `bind` option if that
- * differs from the host in the peer's name.
+ * Returns the peer's listener ID, which distinguishes peers that have the same name but listen on different sockets. It
+ * is derived from the network namespace, plus the `bind` option if that differs from the host in the peer's name.
  */
 export function listenerId(port: PeerPort): string {
   const { bind, name, isReal } = port

@@ -8,7 +8,7 @@ export type Token<Result = unknown> = string & {
   readonly '~result'?: Result
 }
 
-/** The input type of a service or job, or `Plain` if its schema section is omitted. */
+/** The input type of a service or job. Falls back to `Plain` if the schema omits the section `Part`. */
 export type InputOf<S, Part, Name, Plain = unknown> = IfDeclared<
   S,
   Part,
@@ -37,8 +37,8 @@ export type ResultOf<S, Part, Name, Plain = unknown> = IfDeclared<
 >
 
 /**
- * The type of the values that a service streams. A non-streaming service sends its result, plus any progress values if
- * it is also a job.
+ * The type of the values that `stream` yields for a service. For a non-streaming service, that is its result, plus any
+ * progress values if the name is also declared as a job.
  */
 export type ChunkOf<S, Name, Plain = unknown> = IfDeclared<
   S,
@@ -155,7 +155,7 @@ export type ServeArguments<S, Name, Options> = IfDeclared<
 >
 
 /**
- * A function that withdraws a service. `await using` calls it and waits for it to finish, whereas `using` doesn't wait.
- * Both require a schema.
+ * The type of the function that withdraws a service. With a schema, it is also typed as disposable: `await using` calls
+ * it and waits for it to finish, whereas `using` doesn't wait.
  */
 export type AsyncOff<S, End> = IfSchema<S, End & AsyncDisposable & Disposable, End>

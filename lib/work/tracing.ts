@@ -134,8 +134,8 @@ export class CallTrace {
   }
 
   /**
-   * Returns a trace for one of several requests that make up this call. It propagates the trace context, but doesn't
-   * end the trace.
+   * Returns a trace for a single request, for calls that take several requests. The returned trace propagates this
+   * call's trace context, but leaves the call's span open when the request ends.
    */
   forRequest(): RequestTrace {
     return {
@@ -250,8 +250,8 @@ function publishOutcome<M extends { error?: unknown }>(
 const traceFixedBytes = 25
 
 /**
- * Maximum length of the trace state that is sent, which is the minimum that W3C requires. A longer trace state is
- * omitted.
+ * Maximum length of the `tracestate` value that is sent. W3C Trace Context requires support for at least this length. A
+ * longer value is omitted.
  */
 export const maxTraceStateBytes = maxTraceBytes - traceFixedBytes
 

@@ -456,8 +456,8 @@ export interface QueueOverview extends QueueInfo {
   /** The live peers in this cluster that process these jobs. */
   readonly workers: readonly string[]
   /**
-   * Whether jobs are waiting and not paused, but none is running and the cluster has no worker for them. On JetStream,
-   * running jobs are also treated as waiting.
+   * Whether these jobs appear to have no worker: some are waiting, they aren't paused, none is running, and no peer in
+   * the cluster serves them. On JetStream, running jobs are also treated as waiting.
    */
   readonly isUnserved: boolean
   /**
@@ -506,7 +506,7 @@ export interface FinishedPage<E = ResultError> {
   readonly jobs: readonly JobStatus<E>[]
   /** The cursor to pass as {@link FinishedOptions.from} for the next page, or `undefined` on the last page. */
   readonly next: string | undefined
-  /** How many of the most recent outcomes, across all job names, the listing covers. Always 10,000. */
+  /** The number of recent outcomes that were searched, across all job names. Always 10,000. */
   readonly among: number
 }
 
@@ -542,8 +542,9 @@ export interface JobsOptions {
   /** Which dead letters to list first, in enqueue order. `newest` requires `state: 'dead'`. Default: `oldest`. */
   order?: 'oldest' | 'newest' | undefined
   /**
-   * Whether to end a page after scanning 20,000 jobs with other names, in which case it can be short or empty and still
-   * have a `next` cursor. This applies to directory queues, which keep all delayed jobs in one list. Default: `false`.
+   * Whether to limit the scan for each page to 20,000 jobs with other names. A page can then be short or empty and
+   * still have a `next` cursor. This applies to directory queues, which keep all delayed jobs in one list. Default:
+   * `false`.
    */
   bounded?: boolean | undefined
 }
@@ -636,7 +637,7 @@ export interface WorkStats {
   readonly busy: number
   /** The number of pushes that this peer accepted but never started, because of their `timeout` or a shutdown. */
   readonly dropped: number
-  /** The number of messages received for calls that were unknown or had already settled. */
+  /** The number of messages received for calls that were unknown or had already ended. */
   readonly late: number
   /** The number of this peer's outgoing calls that are currently in flight. */
   readonly pending: number

@@ -12,8 +12,8 @@ export class ServiceWithdrawal implements PendingShutdown {
   readonly #grace: TimeLimit
 
   /**
-   * With `awaitsResponses`, the withdrawal also waits until callers have read their responses. It is false during a
-   * dispatcher shutdown, which waits for all callers afterward anyway.
+   * Starts the withdrawal. If `awaitsResponses` is true, it also waits until callers have read their responses. A
+   * dispatcher shutdown passes false, because it waits for all callers afterward anyway.
    */
   constructor(router: MessageRouter, service: LocalService, graceMs: number, { awaitsResponses = false }) {
     this.#router = router

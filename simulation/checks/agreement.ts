@@ -5,8 +5,8 @@ import { PeerPairMap } from './pairs.js'
 export const agreementTimeoutMs = 15_000
 
 /**
- * Compares an observer's data with a snapshot of another peer's data. Describes an item that the observer is missing,
- * or returns undefined if it has everything.
+ * Compares a peer's data with a snapshot of another peer's data. Returns a description of an item that the first peer
+ * is missing, or undefined if it has everything.
  */
 export type MissingDataFinder = (
   observer: ObservedPeer,
@@ -46,7 +46,10 @@ export class AgreementCheck implements Check {
     }
   }
 
-  /** Records what the observer is missing, and reports it if it is still missing after {@link agreementTimeoutMs}. */
+  /**
+   * Records which of `other`'s data `observer` is missing, and reports a violation if that data hasn't arrived after
+   * {@link agreementTimeoutMs}.
+   */
   #compare(observer: ObservedPeer, other: ObservedPeer, findMissing: MissingDataFinder): void {
     if (!this.#source.canCommunicate(observer, other)) return this.#pending.delete(observer, other.name)
     const nowMs = this.#context.nowMs()

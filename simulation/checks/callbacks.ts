@@ -7,8 +7,8 @@ import { bytesEqual } from './convergence.js'
 type KeyNotice = Extract<Notice, { kind: 'set' | 'delete' | 'expired' }>
 
 /**
- * Checks that when the protocol reports a change to a key (a notice), reading that key returns the reported value,
- * unless a later notice in the same batch changes the key again.
+ * Checks that reads are consistent with change events. When the protocol emits an event (a notice) for a key, reading
+ * that key must return the reported value, unless a later event in the same batch changes the key again.
  */
 export class CallbacksCheck implements Check {
   readonly #context: CheckContext
@@ -37,8 +37,8 @@ export class CallbacksCheck implements Check {
 
   /**
    * Whether the value that was read comes from a later write by the key's owner, in the same incarnation or a later
-   * one. This happens because a real `Telepathine` peer applies a whole batch of changes before it emits their events
-   * one by one.
+   * one. This can happen because a `Telepathine` peer applies a whole batch of changes before it emits any of their
+   * events.
    */
   #wasOverwritten(o: ObservedPeer, notice: KeyNotice, reading: ReturnType<ObservedPeer['read']>): boolean {
     const { truth } = this.#context
@@ -53,7 +53,7 @@ export class CallbacksCheck implements Check {
       if (record.canAdopt && (hash === undefined || truth.wasSet(key, hash))) return true
       const writes = record.keys.get(key) ?? []
       const isNext = record !== reported
-      // Without a version, the notice could refer to any of several identical writes.
+      // Without a version, the event could refer to any of several identical writes, so assume the earliest.
       const index = reading?.version === undefined ? writes.findIndex(isAnnounced) : writes.findLastIndex(isAnnounced)
       const last = isNext ? -1 : index
       if (last < 0 && !isNext) return false

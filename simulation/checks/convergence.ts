@@ -19,7 +19,7 @@ export function findDifferences(up: readonly ObservedPeer[], max = 5): string[] 
   return found.slice(0, max)
 }
 
-/** Whether the observer considers the owner alive and has all its keys and values. */
+/** Whether `observer` considers `owner` alive, and has all of `owner`'s keys and values. */
 export function isInSync(observer: ObservedPeer, owner: ObservedPeer): boolean {
   return observer.live().includes(owner.name) && keyDifferences(observer, owner).length === 0
 }

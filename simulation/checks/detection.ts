@@ -5,14 +5,11 @@ interface Crash {
   readonly peer: string
   readonly incarnation: number
   readonly atMs: number
-  /**
-   * The observers that haven't detected the crash yet. Maps each observer's index to the total time that it had been
-   * stalled before the crash.
-   */
+  /** The peers that haven't detected the crash yet. Maps each peer's index to its total stall time before the crash. */
   readonly waiting: Map<number, number>
-  /** Each observer's detection time, excluding its own stalls, in order of detection. */
+  /** The time that each peer took to detect the crash, excluding its own stalls, in order of detection. */
   readonly detectionTimesMs: number[]
-  /** Detection time of the last observer, including its own stalls. */
+  /** The time that the slowest peer took to detect the crash, including its own stalls. */
   lastDetectionWithStallsMs: number
   isLate: boolean
 }
@@ -26,18 +23,20 @@ export class DetectionCheck implements Check {
   readonly #timeoutMs: number
   readonly #undetectedCrashes: Crash[] = []
   readonly crashes: Crash[] = []
-  /** Number of times that an observer declared a running peer dead. */
+  /** Number of times that any peer declared a running peer dead. */
   falseDeathReports = 0
   /**
-   * Number of false positives. Unlike {@link falseVerdicts}, this doesn't count a peer again until all observers that
-   * declared it dead consider it alive again.
+   * Number of false positives. Unlike {@link falseDeathReports}, this counts a wrongly declared death only once,
+   * however many peers report it. The same peer is only counted again after all of them have seen it come back.
    */
   falseDeaths = 0
-  /** Running peers that are wrongly considered dead, each with the indices of the observers that think so. */
+  /**
+   * The running peers that are wrongly considered dead. Each maps to the indices of the peers that consider it dead.
+   */
   readonly #falselyDead = new Map<string, Set<number>>()
   readonly #stalledMs: (observer: ObservedPeer) => number
 
-  /** `stalledMs` returns an observer's total stall time, which is excluded from its detection time. */
+  /** `stalledMs` returns a peer's total stall time, which is excluded from its detection time. */
   constructor(context: CheckContext, timeoutMs = Infinity, stalledMs: (observer: ObservedPeer) => number = () => 0) {
     this.#context = context
     this.#timeoutMs = timeoutMs

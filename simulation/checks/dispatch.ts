@@ -133,7 +133,8 @@ export class DispatchCheck {
     within('waiting', waiting, gauges.maxPending)
     within('inflight', inflight, gauges.maxInflight)
     within('heldBytes', heldBytes, gauges.maxHeldBytes)
-    // This detects a call that settled twice, because the dispatcher would have subtracted it twice.
+    // Compare the dispatcher's count with the actual number of pending calls. They differ if a call settled twice,
+    // because it was then subtracted twice.
     if (pending + waiting !== this.countPending(peer)) {
       this.#report(
         'one outcome',

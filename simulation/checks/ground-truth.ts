@@ -41,7 +41,8 @@ export interface IncarnationRecord {
 /** Records what each peer actually did, so that checks can compare it with what the other peers see. */
 export class GroundTruth {
   /**
-   * When the simulator last replayed a captured message, in virtual milliseconds. A replayed message can be of any age.
+   * When the simulator last replayed a captured message, in virtual milliseconds. A replayed message can be arbitrarily
+   * old.
    */
   lastReplayAtMs = -Infinity
   /** Keys that any peer ever set to the value `undefined`. A read cannot distinguish those from missing keys. */

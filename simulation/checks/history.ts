@@ -5,21 +5,21 @@ import { fingerprint } from '../report/trace.js'
 import { bytesEqual } from './convergence.js'
 import { PeerPairMap } from './pairs.js'
 
-/** The changes to one peer's keys that an observer has reported to the application. */
+/** The changes to one peer's keys that another peer has reported to its application. */
 interface ReportedKeys {
   incarnation: number
   /**
-   * For each key, the sequence number ({@link Write.order}) of the last write that the observer reported. If several
-   * writes have the reported value, the earliest possible one is assumed.
+   * For each key, the sequence number ({@link Write.order}) of the last reported write. If several writes have the
+   * reported value, the earliest possible one is assumed.
    */
   readonly orders: Map<string, number>
-  /** When the observer last reported a value for each key, in virtual milliseconds. */
+  /** When a value was last reported for each key, in virtual milliseconds. */
   readonly arrivalsMs: Map<string, number>
   /** The highest version of any reported key. */
   version: number
 }
 
-/** A notice that a key was deleted or has expired. */
+/** A protocol event that reported a key as deleted or expired. */
 interface Removal {
   readonly observer: ObservedPeer
   readonly peer: string
@@ -28,21 +28,20 @@ interface Removal {
 }
 
 /**
- * `lateExpiryMs` and `earlyExpiryMs` are the tolerances for a key's expiration. Messages carry the remaining TTL, so a
- * key expires late by the message's transit time, including stalls and clogged links. Rounding can make it expire
- * slightly early.
+ * How late and how early a key may expire. Messages carry the remaining TTL, so a key expires late by the message's
+ * transit time, including any stalls and buffering on the link. Rounding can make it expire slightly early.
  */
 const lateExpiryToleranceMs = 20_000
 const earlyExpiryToleranceMs = 10
 
 /**
- * A key is also removed when its owner restarts or is forgotten. In that case, the `peer:new` or `peer:forgotten`
- * notice must follow the removal within this time.
+ * A key can be removed without being deleted if its owner restarts or is forgotten. In that case, a `peer:new` or
+ * `peer:forgotten` event must follow the removal within this time.
  */
 const removalCauseTimeoutMs = 5_000
 
 /**
- * Checks that the notices about a key match its owner's writes, in the same order. Writes may be skipped, but not
+ * Checks that the change events for a key match its owner's writes, in the same order. Writes may be skipped, but not
  * duplicated or invented. Deleted keys, expired keys and values from old incarnations must never reappear.
  */
 export class KeyHistoryCheck implements Check {
@@ -50,7 +49,7 @@ export class KeyHistoryCheck implements Check {
   readonly #reportedKeys = new PeerPairMap<ReportedKeys>()
   /**
    * Key removals that match no deletion or expiration, oldest first. Each is a violation unless a `peer:new` or
-   * `peer:forgotten` notice follows.
+   * `peer:forgotten` event follows.
    */
   #unexplainedRemovals: Removal[] = []
   #sweepCount = 0
@@ -85,7 +84,9 @@ export class KeyHistoryCheck implements Check {
     }
   }
 
-  /** Accepts the removal of a peer's keys, because the peer has a new incarnation or was forgotten. */
+  /**
+   * Marks the removals of a peer's keys as valid. Called when that peer has a new incarnation or has been forgotten.
+   */
   #acceptRemovals(observer: ObservedPeer, peer: string): void {
     this.#unexplainedRemovals = this.#unexplainedRemovals.filter(
       (one) => one.observer !== observer || one.peer !== peer,
@@ -116,7 +117,8 @@ export class KeyHistoryCheck implements Check {
     } else seen.orders.set(key, write.order)
     const reading = observer.read(peer, key)
     const version = reading?.version
-    // A later write in the same batch may already have replaced the value, possibly with an identical one.
+    // Skip the version check if a later write in the same batch may have replaced the value, possibly with an identical
+    // one.
     if (version === undefined || !bytesEqual(reading?.value, value)) return
     if (write !== undefined && writes.some((later) => later.order > write.order && later.hash === hash)) return
     if (version <= seen.version) {
@@ -149,7 +151,7 @@ export class KeyHistoryCheck implements Check {
     const record = seen && this.#getRecord(observer, peer, seen)
     const writes = record?.keys.get(key)
     if (seen === undefined || writes === undefined) return
-    // A newer incarnation removes the old one's keys.
+    // If the owner has restarted, any removal is valid, because a new incarnation removes the previous one's keys.
     if (record !== this.#context.truth.getLatestRecord(peer) || record?.canAdopt === true) return
     const last = seen.orders.get(key) ?? -1
     const nowMs = this.#context.nowMs()
@@ -161,7 +163,7 @@ export class KeyHistoryCheck implements Check {
     else this.#unexplainedRemovals.push({ observer, peer, key, atMs: nowMs })
   }
 
-  /** Reports the key removals that no `peer:new` or `peer:forgotten` notice has explained in time. */
+  /** Reports each key removal that wasn't followed in time by a `peer:new` or `peer:forgotten` event. */
   #reportUnexplainedRemovals(): void {
     const untilMs = this.#context.nowMs() - removalCauseTimeoutMs
     const recent = this.#unexplainedRemovals.findIndex(({ atMs }) => atMs >= untilMs)
@@ -171,7 +173,7 @@ export class KeyHistoryCheck implements Check {
     }
   }
 
-  /** Finds keys that can still be read although the observer knows that they were deleted or have expired. */
+  /** Checks that a peer can no longer read keys that it knows to be deleted or expired. */
   #checkRemovedKeysAreGone(observer: ObservedPeer, owner: ObservedPeer): void {
     const seen = this.#reportedKeys.get(observer, owner.name)
     const record = seen && this.#context.truth.record(owner.name, seen.incarnation)
@@ -182,8 +184,8 @@ export class KeyHistoryCheck implements Check {
       const last = seen.orders.get(key) ?? -1
       const hash = fingerprint(reading.value)
       const arrivalMs = seen.arrivalsMs.get(key)
-      // The observer's copy could come from any write of this value that was made before the copy arrived, and those
-      // writes may have different TTLs.
+      // The same value may have been written several times with different TTLs. This copy could come from any of those
+      // writes that happened before it arrived.
       const writes = (record.keys.get(key) ?? []).filter(
         (write) => write.order >= last && write.hash === hash && write.atMs <= (arrivalMs ?? Infinity),
       )
@@ -200,8 +202,8 @@ export class KeyHistoryCheck implements Check {
   }
 
   /**
-   * Returns the time by which an observer's copy of a write must expire. If a message was replayed after the write, the
-   * copy may have arrived at any time with up to its full TTL left.
+   * Returns the time by which a remote copy of a write must expire. If the simulator replayed a message after the
+   * write, the copy may have arrived late with its full TTL remaining.
    */
   #latestExpiryMs({ atMs, deadlineMs }: Write, arrivalMs = atMs): number {
     return this.#context.truth.lastReplayAtMs < atMs ? deadlineMs : deadlineMs + arrivalMs - atMs

@@ -11,12 +11,12 @@ const maxMessageDelayMs = 60_000
 interface Membership {
   incarnation: number
   state: 'alive' | 'left' | 'failed'
-  /** The peer's latest heartbeat that the observer had seen when it reported `peer:stop`. */
+  /** The peer's last known heartbeat counter at the time that `peer:stop` was emitted for it. */
   beat?: number | undefined
 }
 
 /**
- * Checks that observers report `peer:start` and `peer:stop` correctly:
+ * Checks that peers emit `peer:start` and `peer:stop` correctly:
  *
  * - The two events alternate for each peer.
  * - A peer that left returns only with a new incarnation.
@@ -86,7 +86,7 @@ export class LivenessCheck implements Check {
     }
     const incarnation = known?.incarnation ?? 0
     const view = observer.view(peer)
-    // If the peer came back later in the same batch of notices, `view` already shows that newer state.
+    // If the peer came back later in the same batch of events, `view` already shows that newer state.
     const isBack = rest.some((later) => later.kind === 'peer:start' && later.peer === peer)
     const beat = view?.state === 'dead' && !isBack ? view.beat : undefined
     this.#members.set(observer, peer, { incarnation, state: reason, beat })

@@ -36,7 +36,7 @@ export type MapReader = (observer: ObservedPeer, key: string) => MapReading | un
 
 interface SeenWrite {
   readonly write: MapWrite
-  /** Whether the peer has since found the key without a value. */
+  /** Whether the peer has found the key to be deleted or expired since it read this write. */
   readonly isGone: boolean
 }
 
@@ -130,7 +130,7 @@ export class SharedMapsCheck implements Check {
     if (end === undefined) {
       this.#report('nothing is lost', observer, key, `write ${seen?.write.id}, or a later end`, `no value at ${stamp}`)
     } else if (seen !== undefined && compareWrites(end, seen.write) < 0) {
-      // A deletion would have won the tie, so `end` must be a write that expired.
+      // This is a timestamp tie. A deletion would have won it, so `end` must be a value that expired.
       if (end.stamp === seen.write.stamp) {
         this.equalStampLosses++
         return this.#seen.set(observer, key, { write: seen.write, isGone: true })

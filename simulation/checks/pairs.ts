@@ -4,7 +4,10 @@ interface Observer {
   readonly epoch: number
 }
 
-/** A map keyed by observer and peer name. An observer's entries are discarded when it restarts. */
+/**
+ * A map that stores one value for each pair of peers: an observing peer, and the name of the peer that it observes. The
+ * observing peer's entries are discarded when it restarts.
+ */
 export class PeerPairMap<T> {
   readonly #byObserver = new Map<number, { epoch: number; byPeer: Map<string, T> }>()
 

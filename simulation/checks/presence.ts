@@ -8,9 +8,9 @@ import { PeerPairMap } from './pairs.js'
  */
 export class PresenceCheck {
   readonly #reportViolation: ViolationReporter
-  /** Whether each presence entry is currently in each observer's list. */
+  /** Whether each presence entry is currently in each peer's list. */
   readonly #isEntryListed = new PeerPairMap<boolean>()
-  /** The name of the peer that tracks or used to track each entry. */
+  /** Maps each presence entry to the name of the peer that tracks it, or used to. */
   readonly #ownerByEntry = new Map<string, string>()
 
   constructor(report: ViolationReporter) {
@@ -22,7 +22,7 @@ export class PresenceCheck {
     this.#ownerByEntry.set(entry, peer.name)
   }
 
-  /** Records and checks a `join` or `leave` event that an observer's presence list emitted. */
+  /** Records and checks a `join` or `leave` event that a peer's presence list emitted. */
   recordChange(observer: ObservedPeer, change: 'join' | 'leave', entry: string): void {
     const isListed = this.#isListed(observer, entry)
     if (isListed === (change === 'join')) {
@@ -33,8 +33,8 @@ export class PresenceCheck {
   }
 
   /**
-   * Captures which of a peer's own presence entries are in its list, and returns a function that checks whether another
-   * peer's list matches. Entries that the owner changes later are exempt.
+   * Takes a snapshot of a peer's own presence entries, and returns a function that checks whether another peer's list
+   * matches it. Entries that change after the snapshot are ignored.
    */
   snapshot(peer: ObservedPeer): MissingDataFinder {
     const own = [...this.#ownerByEntry]

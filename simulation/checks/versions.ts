@@ -9,15 +9,17 @@ interface SeenVersions {
 }
 
 /**
- * Checks that an observer's `(incarnation, gcVersion, maxVersion)` for a peer never decreases, and that there are no
- * gaps: an observer at version v has each of the peer's keys that was last changed at or before v.
+ * Checks the versions in one peer's copy of another peer's log:
+ *
+ * - The tuple `(incarnation, gcVersion, maxVersion)` never decreases.
+ * - There are no gaps. A copy at version v contains every key that was last changed at or before v.
  */
 export class VersionsCheck implements Check {
   readonly #context: CheckContext
   readonly #seen = new PeerPairMap<SeenVersions>()
   /**
-   * The names of all running peers. Each time an observer processes a message or timer, its view of one of these peers
-   * is checked, in round-robin order.
+   * The names of all running peers. Each time a peer processes a message or timer, its view of one of these peers is
+   * checked, in round-robin order.
    */
   #runningPeerNames: readonly string[] = []
   #roundRobinIndex = 0

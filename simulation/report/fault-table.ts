@@ -9,20 +9,20 @@ export interface CallCounts {
 /** The measured effects of one fault on the degraded ("sick") peer and the rest of the cluster. */
 export interface FaultResults {
   readonly fault: string
-  /** Time until the first healthy peer declared the sick peer dead, or null if none did. */
+  /** Time until the first healthy peer declared the degraded peer dead, or null if none did. */
   readonly droppedMs: number | null
-  /** Number of healthy peers that declared the sick peer dead. */
+  /** Number of healthy peers that declared the degraded peer dead. */
   readonly droppedBy: number
-  /** The highest number of times that any one healthy peer saw the sick peer come back during the fault. */
+  /** The highest number of times that any one healthy peer saw the degraded peer come back during the fault. */
   readonly flaps: number
   /**
-   * The longest time that a write took to reach the sick peer. A write that never arrived is measured up to the end of
-   * the fault.
+   * The longest time that a write took to reach the degraded peer. A write that never arrived is measured up to the end
+   * of the fault.
    */
   readonly writeMaxMs: number
   /**
-   * How many times a healthy peer was declared dead by other healthy peers (`falseDeaths`) and by the sick peer
-   * (`falseDeathsAtSick`). Both include the recovery period.
+   * How many times a healthy peer was wrongly declared dead. `falseDeaths` counts declarations by other healthy peers,
+   * and `falseDeathsAtSick` those by the degraded peer. Both include the recovery period.
    */
   readonly falseDeaths: number
   readonly falseDeathsAtSick: number

@@ -24,7 +24,7 @@ const maxSeeds = 3
  */
 const maxPeersWithoutBootstrap = 500
 
-/** The approximate limit on the number of (observer, peer) pairs that the checks inspect. */
+/** The approximate maximum number of pairs of peers that the invariant checks inspect. */
 const maxWatchedPairs = 40_000
 
 /** The initial sampling interval for the chart. It doubles whenever there are more than `maxSamples` points. */
@@ -59,7 +59,7 @@ export class Cluster {
   readonly peers: BarePeer[] = []
   /** The random generator for the scenario's own choices. */
   readonly random: Random
-  /** Called for every notice from every peer. */
+  /** Called for every protocol event (notice) from every peer. */
   onNotice: (observer: SimulatedPeer, notice: Notice) => void = () => {}
   readonly #config: GossipConfig
   readonly #overrides: Partial<GossipConfig>
@@ -157,7 +157,8 @@ export class Cluster {
     this.#awaitsBootstrap = false
     const newPeers = this.peers.map(({ name, gossip }) => ({ name, incarnation: gossip.view.incarnation }))
     const message = encodeBootstrapMessage(newPeers, this.#config)
-    // The first peer is the sender of `message` and can't receive its own message, so it gets one from the last peer.
+    // The first peer is the sender of `message`, and can't receive its own message. Create a separate one for it, with
+    // the last peer as the sender.
     const forFirst = encodeBootstrapMessage(newPeers.toReversed(), this.#config)
     for (const [i, peer] of this.peers.entries()) {
       peer.transport?.receiveFrame(i === 0 ? forFirst : message, peerNameForIndex(0))

@@ -6,7 +6,7 @@ import { rounded } from './statistics.js'
 /** Counts how often peers declare each other dead in a cluster that has one degraded ("sick") peer. */
 export class DeathCounter {
   /**
-   * Maps each healthy peer that has declared the sick peer dead to the number of times that it saw the sick peer come
+   * Maps each healthy peer that has declared the degraded peer dead to the number of times that it saw that peer come
    * back.
    */
   readonly #flapCounts = new Map<Telepathine, number>()

@@ -63,8 +63,8 @@ export class Flood {
   }
 
   /**
-   * The traffic overhead: total bytes received, divided by the bytes of values that were new to their receivers. It is
-   * 0 until a value arrives.
+   * The traffic overhead, as the ratio of all received bytes to useful bytes (values that the receiver didn't have
+   * yet). It is 0 until the first value arrives.
    */
   get trafficOverhead(): number {
     return this.#usefulBytes === 0 ? 0 : this.#receivedBytes / this.#usefulBytes

@@ -10,12 +10,12 @@ import type { ProgressLogger } from './scenario.js'
 /** A fault on the links between the degraded ("sick") peer and the healthy peers. */
 export interface GrayFault {
   readonly name: string
-  /** The network conditions for traffic to the sick peer. `outbound` applies to traffic from that peer. */
+  /** `inbound` sets the network conditions for traffic to the degraded peer, and `outbound` for traffic from it. */
   readonly inbound?: ConditionChanges
   readonly outbound?: ConditionChanges
   /**
-   * Whether the fault affects only the link between the sick peer and the first healthy peer, which makes calls and
-   * writes values.
+   * Whether the fault affects only one link: the one between the degraded peer and the first healthy peer, which makes
+   * calls and writes values.
    */
   readonly hitsOneLink?: boolean
 }
@@ -43,7 +43,7 @@ const valueBytes = { least: 1_000, step: 20, count: 21 }
  */
 export class GrayFailureRun {
   readonly sim: Simulation
-  /** The fraction of healthy peers that consider the sick peer alive, as `[ms, fraction]` points. */
+  /** The fraction of healthy peers that consider the degraded peer alive, as `[ms, fraction]` points. */
   readonly curve: [number, number][] = []
   readonly #sickPeer: Telepathine
   readonly #healthyPeers: readonly Telepathine[]
@@ -54,7 +54,7 @@ export class GrayFailureRun {
   #pendingCalls = 0
   #routingKeyCount = 0
   #writeCount = 0
-  /** The time of the write that the sick peer hasn't received yet. */
+  /** The time of the latest write, if the degraded peer hasn't received it yet. */
   #pendingWriteAtMs: number | undefined
   #slowestWriteMs = 0
 
@@ -91,7 +91,8 @@ export class GrayFailureRun {
     }
     this.#endWrite()
     const during = { ...deaths.sickPeerStats(), writeMaxMs: rounded(this.#slowestWriteMs) }
-    // Let the last calls settle before removing the fault, because they would otherwise succeed.
+    // Let the remaining calls settle before removing the fault. Otherwise, calls that the fault is blocking would be
+    // counted as successful.
     for (let ms = 0; ms <= timeoutMs && this.#pendingCalls > 0; ms += stepMs)
       await this.#step('awaiting the last calls')
     this.sim.heal()

@@ -37,9 +37,9 @@ interface SharedState {
  */
 export class SharedMapsLayer {
   /**
-   * The relative frequency of each kind of step. `clock` steps skew only the map timestamps, by days. `jump` steps,
-   * which skew the machine's clock, are disabled because incarnation numbers come from that clock, and a forgotten peer
-   * must come back with a higher number.
+   * The relative frequency of each kind of step. `clock` steps skew only the map timestamps, by several days. `jump`
+   * steps would skew the machine's clock, and are disabled. Incarnation numbers come from that clock, and a forgotten
+   * peer must rejoin with a higher number.
    */
   readonly weights = { put: 30, lease: 8, remove: 12, count: 8, track: 14, untrack: 14, clock: 3, jump: 0 }
   readonly #skewMs = new Map<ObservedPeer, number>()

@@ -88,7 +88,7 @@ class RecordedUpdate {
   readonly #logId: number
   readonly #version: number
   readonly #peersWithoutValue: Set<number>
-  /** All of the broadcast's messages. `#lost` and `#arrived` are subsets of these. */
+  /** All of the broadcast's messages. `#lostMessages` and `#arrivedMessages` are subsets of these. */
   readonly #sentMessages: TappedMessage[] = []
   readonly #lostMessages: TappedMessage[] = []
   readonly #arrivedMessages: TappedMessage[] = []
@@ -97,7 +97,7 @@ class RecordedUpdate {
   readonly #hints = new Map<string, HeartbeatHint>()
   readonly #repairs: Repair[] = []
   readonly #arrivalTimesMs: number[] = []
-  /** The send times of lost messages that would have helped anti-entropy deliver the update. */
+  /** The send times of the lost anti-entropy messages that would have helped deliver the update. */
   readonly #repairLossTimesMs: number[] = []
 
   constructor(cue: Cue & { kind: 'set' }, number: number) {
@@ -205,8 +205,8 @@ class RecordedUpdate {
   }
 
   /**
-   * Picks the anti-entropy exchange that the captions explain. It prefers the typical case, in which datagrams are lost
-   * and, after the broadcast, a heartbeat prompts the peer to request the update.
+   * Picks the anti-entropy exchange for the captions to explain. The typical case is preferred: the broadcast's
+   * datagrams are lost, and a later heartbeat prompts the peer to request the update.
    */
   #pickRepairToExplain(): Repair | undefined {
     const usual = this.#repairs.filter(({ hint, exchange }) => hint !== undefined && exchange[0]?.kind === 'delta')
@@ -293,7 +293,7 @@ class RecordedUpdate {
 function readAdvertisedVersion(heartbeat: Uint8Array, log: number): number {
   const reader = new Reader(heartbeat)
   readHeader(reader, clusterTag(defaultConfig.cluster))
-  // Skip the echo flag and the summary.
+  // Skip the heartbeat's first two fields (the echo flag and the summary), which aren't needed here.
   reader.u8()
   reader.u48()
   return readEntries(reader).find(({ id }) => id === log)?.max ?? 0

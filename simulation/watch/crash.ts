@@ -17,7 +17,7 @@ const states = {
 /** How often the observers' phi values are sampled. */
 const sampleIntervalMs = 20
 
-/** The phi value from which the animation says that phi is rising, because its gauge visibly moves. */
+/** The animation reports that phi is rising once it reaches this value, which is when its gauge visibly moves. */
 const risingPhiThreshold = 0.6
 
 /** Records the first crash in the `crash` scenario. */

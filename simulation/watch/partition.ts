@@ -48,7 +48,10 @@ class RecordedPartition {
   /** Each peer's view of the other side, by peer index. */
   readonly #views: OtherSideView[] = []
   readonly #indexByName = new Map<string, number>()
-  /** Number of (observer, peer) pairs across the partition in which the observer considers the peer dead. */
+  /**
+   * Number of ordered pairs of peers on opposite sides of the partition in which the first peer considers the second
+   * dead.
+   */
   #declaredDeadPairs = 0
   #keysPerPeer = 0
   #wroteAtMs: number | undefined

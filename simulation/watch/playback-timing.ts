@@ -4,14 +4,14 @@ import type { Film } from './film.js'
 export const playbackMs = 20_000
 
 /**
- * The caption with the most events is shown longer than a caption without events, by this fraction. The last caption
- * gets the same extra time.
+ * The extra display time for the caption that has the most events, as a fraction of the time for a caption that has
+ * none. The last caption gets the same extra time.
  */
 const busyCaptionExtraFraction = 0.6
 
 /**
- * The fraction of a caption's playback time that is split equally among its events. The rest is proportional to virtual
- * time.
+ * The fraction of a caption's display time that is divided equally among its events. The remainder is allocated in
+ * proportion to virtual time.
  */
 const eventTimeFraction = 0.7
 

@@ -16,7 +16,7 @@ export interface TappedMessage {
   readonly inResponseTo: TappedMessage | undefined
 }
 
-/** Receives the messages and notices that a {@link Wiretap} observes. */
+/** Receives the messages and protocol events that a {@link Wiretap} captures. */
 export interface WiretapListener {
   sent?(message: TappedMessage): void
   /** Called when a datagram is lost, which is decided at the time that it is sent. */
@@ -24,16 +24,16 @@ export interface WiretapListener {
   /** Called when a message arrives, before its receiver reads it. */
   delivered?(message: TappedMessage): void
   /**
-   * Called for each protocol notice, such as `set` or `peer:stop`. `carrier` is the message that caused the notice, or
-   * undefined if a timer caused it.
+   * Called for each protocol event (notice), such as `set` or `peer:stop`. `carrier` is the message that caused the
+   * event, or undefined if a timer caused it.
    */
   onNotice(peer: SimulatedPeer, notice: Notice, carrier: TappedMessage | undefined): void
 }
 
 /**
- * Observes a simulation's messages and notices, and links each one to the message that caused it. A peer handles a
- * message within a single simulation step, so everything that it sends or reports in that step was caused by that
- * message.
+ * Captures a simulation's messages and protocol events, and links each one to the message that caused it. A peer
+ * handles a message within a single simulation step, so everything that it sends or emits in that step was caused by
+ * that message.
  */
 export class Wiretap implements WorldObserver {
   readonly #world: World

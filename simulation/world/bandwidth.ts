@@ -18,8 +18,8 @@ const maxDatagramQueueUs = 50_000
 export class Bottleneck {
   readonly #usPerByte: number
   /**
-   * When all queued datagrams will have been transmitted. `#untilUs` is when all queued packets will have been
-   * transmitted, including TCP segments.
+   * `#datagramsBusyUntilUs` is the time at which the queued datagrams finish transmitting. `#busyUntilUs` is the same
+   * for all queued packets, including TCP segments.
    */
   #datagramsBusyUntilUs = 0
   #busyUntilUs = 0

@@ -26,7 +26,7 @@ export interface LinkOwner extends Socket {
 
 /**
  * The delay before a connection attempt that got no response is retried. It doubles with each retry, until the
- * connection times out after `dialTimeoutMs`.
+ * connection times out after `connectTimeoutMs`.
  */
 export const connectRetryDelayMs = 1_000
 export const connectTimeoutMs = 3_000
@@ -47,8 +47,8 @@ const maxQueuedBytes = 32 << 20
 export const kernelBufferBytes = (highWaterMarkBytes = thresholds.highWaterMarkBytes): number => 4 * highWaterMarkBytes
 
 /**
- * After a link's backlog reaches the high-water mark, the link calls its owner's `drained` method once the backlog
- * falls below the low-water mark.
+ * The backpressure thresholds. If a link's backlog reaches the high-water mark, the link later calls its owner's
+ * `drained` method when the backlog falls below the low-water mark.
  */
 const highWaterBytes = (): number => thresholds.highWaterMarkBytes / 2
 const lowWaterBytes = (): number => thresholds.highWaterMarkBytes / 8
@@ -140,8 +140,8 @@ export class Link {
   }
 
   /**
-   * Reacts to a change in network conditions. If a stalled stream can continue, it resumes at its next retransmission,
-   * which takes longer the longer it has been stalled (TCP backoff).
+   * Handles a change in network conditions. A stalled stream that can now continue resumes at its next retransmission.
+   * Because of TCP backoff, that delay grows with the length of the stall.
    */
   onNetworkChange(): void {
     this.#pacer?.onNetworkChange()
@@ -171,7 +171,7 @@ export class Link {
   }
 
   #forward(frame: Uint8Array): void {
-    // A frame sent from the `opened` handler must not overtake those that were queued while connecting.
+    // A frame that is sent from the `onLinkOpened` handler must not overtake those that were queued while connecting.
     const isNext = this.#state !== 'dialling' && this.#stalledAtUs === undefined && this.#unsentFrames.length === 0
     if (isNext && this.#isPathOpen()) this.#transmit(frame)
     else this.#queueFrame(frame)

@@ -64,7 +64,7 @@ export class Machine {
   socket: Socket | undefined
   /** Whether the host itself is down, so that connection attempts time out instead of being refused. */
   isHostDown = false
-  /** The outbound bandwidth limit, or undefined if there is none. `receiving` is the inbound limit. */
+  /** The outbound and inbound bandwidth limits. Each is undefined if there is no limit. */
   outboundLimit: Bottleneck | undefined
   inboundLimit: Bottleneck | undefined
   /** Counts of the messages that this machine has sent. */
@@ -75,8 +75,8 @@ export class Machine {
    */
   beforeRun: () => void = noop
   /**
-   * One callback for each pending operation that the application is awaiting, such as `stop()`. Calling it resolves
-   * that operation's promise.
+   * The operations that the application is currently awaiting, such as `stop()`. Each is represented by a callback that
+   * resolves its promise.
    */
   readonly awaited = new Set<() => void>()
   /** Called when a callback is added to `awaited`. */
@@ -161,7 +161,7 @@ export class Machine {
     return true
   }
 
-  /** Like {@link defers}, but for a datagram, which is dropped if the receive buffer is full. */
+  /** Like {@link deferIfStalled}, but for a datagram, which is dropped if the receive buffer is full. */
   deferDatagramIfStalled(bytes: number, event: ScheduledEvent): boolean {
     if (!this.isPaused) return false
     if (this.#deferredBytes < receiveBufferBytes) {

@@ -59,11 +59,12 @@ export class MessageFuzzer {
     const recorded = pick(this.#random, this.#recorded)
     if (mutation === 'noise' || recorded === undefined) return this.#send(peer, this.#createRandomMessage())
     const { via, bytes } = recorded
-    // Truncation is also treated as a replay, because a truncated frame still contains its first records.
+    // Treat a truncated message as a replay too, because a truncated frame still contains its first few records.
     if (mutation === 'replay' || mutation === 'cut') this.#world.checker.truth.lastReplayAtMs = this.#world.time.nowMs
     if (mutation === 'replay') return this.#send(peer, recorded)
     if (mutation === 'cut') return this.#send(peer, { via, bytes: bytes.subarray(0, this.#random.below(bytes.length)) })
-    // Frames have no checksum, so a peer couldn't detect the `flip` and `foreign` mutations in them.
+    // Don't send the `flip` (corrupted byte) and `foreign` (wrong cluster) mutations over a stream. Frames have no
+    // checksum, so a peer couldn't detect them.
     if (via === 'stream') return
     this.#send(peer, { via, bytes: mutation === 'flip' ? this.#corruptOneByte(bytes) : withForeignClusterTag(bytes) })
   }

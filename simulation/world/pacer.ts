@@ -73,7 +73,10 @@ export class Pacer {
     return this.#queue.clear()
   }
 
-  /** Requeues the current segment if a limit has changed, because under the old limit it could wait for minutes. */
+  /**
+   * Requeues the current segment if a bandwidth limit has changed. Otherwise, the segment could keep waiting for
+   * minutes under the old limit.
+   */
   onNetworkChange(): void {
     const segment = this.#segment
     if (segment === undefined) return

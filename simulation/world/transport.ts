@@ -12,11 +12,13 @@ import type { Machine } from './machine.js'
 import type { Network } from './network.js'
 import type { ScheduledEvent } from './queue.js'
 
-/** The initial delay before a persistent link is reconnected. It doubles with each failure, up to `maxRedialMs`. */
+/**
+ * The initial delay before a persistent link is reconnected. It doubles with each failure, up to `maxReconnectDelayMs`.
+ */
 const initialReconnectDelayMs = 100
 const maxReconnectDelayMs = 5_000
 
-/** How long a DNS lookup takes. A connection attempt to a hostname takes as long if it fails immediately. */
+/** The duration of a DNS lookup. It is also used for a connection attempt to a hostname that fails immediately. */
 const dnsLookupUs = 500
 
 /** A peer's sockets on the virtual network, which are valid until its machine crashes. */
@@ -250,8 +252,8 @@ export class VirtualTransport implements Transport, LinkOwner {
     )
     const accepting = reachable.filter(({ socket }) => socket !== undefined)
     const to = accepting[Math.floor(network.unit() * accepting.length)]
-    // Some of the addresses don't respond, so simulate a timeout by dialing the hostname itself, which matches no
-    // machine.
+    // Some of the addresses are unresponsive, so the attempt should time out. To simulate that, connect to the
+    // unresolved hostname, which matches no machine.
     if (to === undefined && reachable.length < machines.length) return this.#dial(address)
     if (to === undefined || to === from) {
       this.#scheduleInput(() => this.#handlers?.linkDown(address, to === from ? 'unreachable' : 'refused'))

@@ -24,8 +24,8 @@ export interface WorldOptions {
   /** The interval between runs of the expensive checks, in milliseconds. Defaults to 1,000. */
   readonly sweepMs?: number
   /**
-   * The checks inspect the state of only every nth peer, because their memory usage grows with the number of (observer,
-   * peer) pairs. Defaults to 1, which inspects all peers.
+   * Limits the invariant checks to every nth peer, because their memory usage grows with the number of pairs of peers.
+   * Defaults to 1, which checks all peers.
    */
   readonly watchEvery?: number
 }
@@ -36,7 +36,7 @@ export interface SimulatedPeer extends ObservedPeer {
   readonly isUp: boolean
 }
 
-/** Observes every message and notice in a world. It must not modify anything. */
+/** Receives every message and protocol event (notice) in a simulation. It must not modify anything. */
 export interface WorldObserver {
   sent(from: Machine, to: string, bytes: Uint8Array): void
   lost(from: Machine, to: Machine, bytes: Uint8Array): void
@@ -46,7 +46,7 @@ export interface WorldObserver {
 
 /**
  * Everything that a run needs apart from the peers: time, the network, machines and invariant checks. All random
- * numbers come from one seed, and `trace` hashes every message and protocol notice.
+ * numbers come from one seed, and `trace` hashes every message and protocol event.
  */
 export class World implements TrafficListener {
   readonly time = new VirtualTime()
@@ -57,7 +57,7 @@ export class World implements TrafficListener {
   readonly peers: SimulatedPeer[] = []
   /** Counts of the messages sent by all machines. */
   readonly traffic: Readonly<Record<TrafficClass, Count>> = createTrafficCounters()
-  /** Called with every peer's notices. */
+  /** Called with each batch of protocol events (notices) from any peer. */
   onNotices: (observer: SimulatedPeer, notices: readonly Notice[]) => void = () => {}
   /** Called with every message that arrives, and the machine that sent it. */
   onDelivery: ((via: 'datagram' | 'stream', bytes: Uint8Array, from: Machine) => void) | undefined
@@ -110,7 +110,7 @@ export class World implements TrafficListener {
     return condition()
   }
 
-  /** Called when a peer delivers notices to the application. */
+  /** Called when a peer delivers protocol events (notices) to the application. */
   dispatchNotices(observer: SimulatedPeer, notices: readonly Notice[]): void {
     this.trace.number(this.time.nowUs)
     this.trace.number(observer.index)

@@ -10,8 +10,8 @@ const sharesOf = (peer: Telepathine) => getPeerPort(peer).getInstance(SharedRegi
 const totalOf = (peer: Telepathine) => peer.counterNames().reduce((sum, name) => sum + peer.counter(name).value, 0)
 
 /**
- * The minimum time that a process takes to start. When a peer stops, another peer inherits the writer ID that
- * identifies its counter shares. This delay is long enough for that peer to advertise the ID to the cluster.
+ * The minimum time that a process takes to start. When a peer stops, another peer inherits its writer ID (the ID under
+ * which its counter shares are stored). This delay gives the inheriting peer time to advertise that ID to the cluster.
  */
 const processStartMs = 40
 
@@ -41,7 +41,8 @@ class Deployment {
       }
       void pod.joined().then(() => {
         viewAll()
-        // Start the timer only once, because it keeps firing after a restart, even before the peer has rejoined.
+        // Start each pod's timer only once, because the timer keeps firing after a restart, even before the pod has
+        // rejoined.
         if (!this.#timed.has(pod)) pod.every(7, () => this.pods.includes(pod) && viewAll())
         this.#timed.add(pod)
         this.pods.push(pod)
@@ -129,8 +130,8 @@ t.test('an increment is counted if it is made after start() while the previous s
   pod.counter('views').add(100)
   await sim.run(100)
   sim.network.set({ latencyMs: [10, 10] })
-  // Make the peer that inherits the counter share increment it immediately, before the restarted peer's next increment
-  // can arrive.
+  // As soon as `heir` inherits the counter share, make it increment the counter, before the restarted peer's next
+  // increment can arrive.
   const { writerIds } = getPeerPort(heir).getInstance(SharedRegistry)!.tables.peer.gossip
   const inherit = writerIds.addSpares.bind(writerIds)
   writerIds.addSpares = (ids) => {
@@ -138,8 +139,8 @@ t.test('an increment is counted if it is made after start() while the previous s
     heir.after(0, () => heir.counter('views').add(1))
   }
   void pod.stop()
-  // By now the inheriting peer has confirmed that it has the latest shared data, but its message that claims the share
-  // is still in flight.
+  // By now `heir` has confirmed that it has the latest shared data, but the message in which it claims the counter
+  // share is still in flight.
   await sim.run(35)
   t.equal(writerIds.spareCount, 0)
   pod.start().counter('views').add(10)

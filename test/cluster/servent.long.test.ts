@@ -39,7 +39,7 @@ t.test('the examples from the original partition.io README run unchanged in thre
     scripts.map(async (script) => {
       t.ok(await script.prints((lines) => lines.length === 2), script.stdout + script.stderr)
       const [atFirst, all] = script.lines.toSorted() as [string, string]
-      // The first job runs on the nodes that have started by then, which always include the local one.
+      // The first job runs on whichever nodes have started by then, and always on the local node.
       t.match(atFirst, /^\[ \d{1,3}(, \d{1,3}){0,2} \]$/)
       t.match(all, /^all \[ \d{1,3}, \d{1,3}, \d{1,3} \]$/, 'not a star: each has the two others as peers')
       t.equal(script.stderr, '')

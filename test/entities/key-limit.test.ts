@@ -3,7 +3,9 @@ import t from 'tap'
 import { KeyLimit } from '../../lib/entities/key-limit.js'
 import { assertProperty } from '../fixtures/holds.js'
 
-/** Adds one unit at a time until the key has no room left or has reached `most`. Returns the number added. */
+/**
+ * Increments a key's count until the limiter rejects it or the count reaches `most`. Returns the number of increments.
+ */
 function fill(limit: KeyLimit, key: string, most = Infinity): number {
   let count = 0
   for (; count < most && limit.hasCapacity(key, 1); count++) limit.add(key, 1)

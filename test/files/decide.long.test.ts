@@ -18,8 +18,8 @@ const rounds = Number(process.env['ROUNDS'] ?? 120)
 interface Machine {
   readonly folder: string
   /**
-   * Simulates mounts by being swapped with `folder`. It holds whichever is out of view: the volume or the mount point
-   * underneath it.
+   * A directory that is swapped with `folder` to simulate a mount or unmount. It holds the contents that are currently
+   * not visible: either the volume or the underlying mount point.
    */
   readonly hidden: string
   readonly stateDirectory: string
@@ -36,8 +36,8 @@ for (const seed of [firstSeed, firstSeed + 1]) {
     t.teardown(() => hub.stop())
     const machines: Machine[] = []
     /**
-     * `unreplaced` has the file contents that no user has overwritten or deleted. `reported` has those that were saved
-     * after a conflict.
+     * `unreplaced` holds the file contents that no user has overwritten or deleted. `reported` holds the file contents
+     * that were saved and reported after a conflict.
      */
     const [unreplaced, reported] = [new Set<string>(), new Set<string>()]
     const start = async (machine: Machine): Promise<void> => {
@@ -92,7 +92,7 @@ for (const seed of [firstSeed, firstSeed + 1]) {
       const printOf = async ({ folder }: Machine) => JSON.stringify(Object.entries(await filesOf(folder)).sort())
       const agree = () => until(async () => new Set(await Promise.all(machines.map(printOf))).size === 1)
       await agree()
-      // A swapped-out directory may contain edits that were never synced.
+      // Swap each hidden directory back in, because it may contain edits that were never synced.
       for (const { folder, hidden } of machines) {
         swap(folder, hidden)
         await agree()

@@ -74,8 +74,8 @@ async function begin(
 const earlierReleases = releases.filter((each) => each.version === '1.2.0' || mixedClusterReleases.includes(each))
 
 /**
- * Adds the peer `b` and registers it with an earlier release's `PeerPort` class, because releases since 1.3.0 reject a
- * peer that isn't registered with theirs.
+ * Adds the peer `b` and registers it with an earlier release's `PeerPort` class. Since 1.3.0, each release accepts only
+ * peers that are registered with its own copy of that class.
  */
 async function addPeerOf(peers: Peers, version: string, commit: string): Promise<void> {
   if (/^1\.[012]\./.test(version)) return
@@ -255,7 +255,7 @@ t.test("doesn't publish a truncated file that still has its old modification tim
     const c = peers.add('c')
     c.set('file:x', { data: Buffer.from('older, but something to look at'), time: 1 })
     // The remote change makes the watcher check the file. If the watcher wrongly decided that the file had stopped
-    // changing, the peer would publish it while it is empty.
+    // changing, the peer would publish the empty file.
     for (const marker of ['read', 'checked', 'reported']) await pass(c, a, marker)
     writeFileSync(path, 'whole again')
   })
@@ -609,8 +609,8 @@ for (const [kind, unseen] of [
       const time = Date.now() - 1_000
       renameSync(join(a.folder, 'draft'), join(a.folder, 'final'))
       await until(() => a.shared.filter((name) => name === 'final').length === (targetTime === 0 ? 1 : 2))
-      // Renaming onto a newer file gives the file a new timestamp. Restarts in that case, to check that the timestamp
-      // is persisted.
+      // Renaming a file over a newer one gives it a new timestamp. In that case, restart the sync to check that the
+      // timestamp is persisted.
       if (targetTime === 3_000) await a.sync.close()
       else t.equal((await stat(join(a.folder, 'final'))).mtimeMs, 2_000_000, 'keeps its time without a conflict')
       const other = peers.add('other')

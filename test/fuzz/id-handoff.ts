@@ -29,8 +29,8 @@ export function idHandoffInputs(): Uint8Array[] {
 }
 
 /**
- * Creates the fuzz target, which passes each input to three peers: one that is inheriting IDs, one that is joining, and
- * one that is leaving.
+ * Creates the fuzz target, which passes each input to three peers: one that is taking over writer IDs from another
+ * peer, one that is joining, and one that is leaving.
  */
 export function idHandoff(): (bytes: Uint8Array) => void {
   const victims = roles.map(victimIn)

@@ -34,8 +34,8 @@ export function withoutToken(message: Uint8Array): Uint8Array[] {
 }
 
 /**
- * Wraps each fuzz input in a message with the token of the peer's latest pull. Each is followed by an `offer` message
- * from the other peer, so that a pull is always in progress.
+ * Wraps each fuzz input in a message with the token (request ID) of the peer's latest pull. An `offer` message from the
+ * other peer follows each input, so that a pull is always in progress.
  */
 export function inOpenPull(): Framing {
   const sender = { name: nameOf(2), incarnation: 1, beat: 0 }

@@ -607,8 +607,8 @@ t.test('messages are routed over datagrams or connections', async (t) => {
     const cluster = Cluster.formed(2)
     cluster.run(9_000)
     cluster.udp = false
-    // Each write triggers an anti-entropy exchange, and three exchanges get no response. Without them, the peer would
-    // take ten seconds to test the datagram path by asking an observer for an echo.
+    // Each write triggers an anti-entropy exchange, and three of these exchanges get no response. Without the writes,
+    // the peer would take ten seconds to test whether datagrams get through, by sending an echo request to an observer.
     for (let i = 0; i < 6; i++) {
       cluster.peers[0]!.set('a', `${i}`)
       cluster.run(1_000)

@@ -27,7 +27,8 @@ await startControlPlane()
 
 await scenario(
   'a lone pod recovers after a misconfigured pod rejects it in its first 30 s',
-  // The rejection has to happen within 30 s, so this scenario runs before the others and without a DNS cache.
+  // The healthy pod must be rejected within 30 s of its start, so this scenario runs before the others and without a
+  // DNS cache.
   { namespace: 'young', manifest: manifests.single, cachesDns: false },
   async (t, app) => {
     const healthy = app.running[0]!
@@ -104,8 +105,8 @@ scenario('a rollout pauses during a DNS outage', { namespace: 'dns-outage' }, as
   await app.kubectl('rollout restart deployment/my-app')
   await until(() => app.running.some((container) => !old.includes(container) && container.ageMs > faultMs))
   t.strictSame(namesOf(app.serving), namesOf(old), 'only the old pods serve')
-  // The new pod can become ready just before its next DNS lookup, while it still has no data. This scenario therefore
-  // doesn't check `emptyReads`.
+  // This scenario doesn't check for reads from a pod without data (`emptyReads`), because the new pod can become ready
+  // just before its next DNS lookup, while it is still empty.
   app.dns.start()
   await app.rolledOut()
   checkReplaced(t, app, old)

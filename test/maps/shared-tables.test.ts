@@ -6,8 +6,8 @@ import { long } from '../fixtures/long.js'
 const dayMs = 86_400_000
 
 /**
- * Creates a settled cluster. `of` returns a peer's map, and `read` returns the distinct values of `key` across all
- * peers.
+ * Creates a cluster and lets its peers join. The returned `of()` gets a peer's map, and `read()` gets the distinct
+ * values of `key` across all peers.
  */
 async function cluster(
   peers: number,

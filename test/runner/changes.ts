@@ -1,6 +1,6 @@
 /**
- * Selects the parts (named groups of checks) of the `.ci/deep` script that are affected by changed files. When run as a
- * program, it reads NUL-terminated paths from stdin.
+ * Selects which CI jobs to run for a set of changed files. The `.ci/deep` script calls these jobs "parts". When run as
+ * a program, this file reads NUL-terminated paths from stdin.
  */
 import { text } from 'node:stream/consumers'
 import { getSuiteFiles, hasLongCases, releaseSuiteOf, suiteOf, testFiles } from './suites.js'

@@ -56,8 +56,8 @@ export class Report {
     } else if (/^1\.\.[1-9]/.test(line)) {
       this.#hasPlan = true
     } else if (this.#hasPlan && /^\w*Error\b/.test(line)) {
-      // Treat an error printed after the final TAP plan as a failure. A teardown on the root test makes tap end as soon
-      // as it is idle, so later tests don't run, yet the exit code is 0.
+      // Treat an error printed after the final TAP plan line (`1..N`) as a failure. If the root test has a teardown,
+      // tap finishes as soon as it is idle. Tests that are defined after that never run, but the exit code is still 0.
       this.#lastFailure = { name: this.#nameOf(line), details: [] }
       this.failures.push(this.#lastFailure)
     } else if (/^(not )?ok \d/.test(text)) {

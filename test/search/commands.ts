@@ -58,8 +58,8 @@ export class CommandGenerator {
   }
 
   /**
-   * Randomly returns either undefined or a `setDefault` command. Its key is either one that other commands also write,
-   * or `id`, which only ever gets default values.
+   * Randomly returns either a `setDefault` command or undefined. The command uses either a key that other commands also
+   * write, or the key `id`, which is only ever written by `setDefault`.
    */
   default(): Command | undefined {
     const { random, chance } = this.#defaults
@@ -94,7 +94,7 @@ export class CommandGenerator {
    */
   fill(): Command[] {
     const space = this.#oneOf('keys', 'maps' as const)
-    // Cap the size at 1 MiB, because filling the default limit is left to the tests with millions of entries.
+    // Write at most about 1 MiB. The tests with millions of entries cover reaching the default limit.
     const maxStateBytes = Math.min(1 << 20, this.#oneOf(...this.#world.profiles).maxStateBytes)
     const size = Math.ceil(Math.min(1_000, maxStateBytes >> 8) * this.#oneOf(0.05, 1))
     const wanted = Math.ceil((this.#oneOf(0.4, 0.9, 1.2) * maxStateBytes) / (size + 100))

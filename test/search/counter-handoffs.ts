@@ -3,8 +3,8 @@ import type { Plan, StartStep, Step } from './plan.js'
 import { countMachines, runningAfter, settle } from './rewrite.js'
 
 /**
- * Maximum cluster size for these rounds. This many peers plus one replacement fit within the lowest `maxPeers` option
- * that a plan can have.
+ * Maximum cluster size for the counter handoff steps. This many peers, plus one replacement, fit within the lowest
+ * `maxPeers` option that a plan can have.
  */
 const maxPeers = 5
 
@@ -14,8 +14,8 @@ interface HandoffOptions {
 }
 
 /**
- * Generates extra rounds for the end of a plan, in which peers are replaced. Each old peer increments the counter just
- * before it stops, and its replacement does so as soon as it has joined.
+ * Generates steps that test `counterHandoff` by replacing peers at the end of a plan. Each old peer increments the
+ * counter just before it stops, and its replacement does so as soon as it has joined.
  */
 export class CounterHandoffGenerator {
   readonly #basePlan: Plan
@@ -76,8 +76,8 @@ export class CounterHandoffGenerator {
   }
 
   /**
-   * Adds a fault that delays the leaving peer's last increments, so that machine `to` may learn that the peer's writer
-   * ID is free before it receives them.
+   * Adds a fault that delays the leaving peer's last increments. Machine `to` may then learn that the peer has released
+   * its writer ID (the key of its counter share) before those increments arrive.
    */
   #delayIncrements(from: number, to: number): void {
     const bytesPerSecond = this.#oneOf(20_000, 100_000)
@@ -94,8 +94,8 @@ export class CounterHandoffGenerator {
   }
 
   /**
-   * Starts a peer with high latency on its requests, and then drops the broadcasts to it, so that the state it copies
-   * while joining becomes outdated.
+   * Starts a peer in a way that makes its initial sync outdated. Its requests get a high latency, and broadcasts to it
+   * are then dropped.
    */
   #startWithStaleSync(joiner: StartStep, leaver: number): void {
     const machines = this.#getRunningPeers().map(({ machine }) => machine)
@@ -114,8 +114,8 @@ export class CounterHandoffGenerator {
   }
 
   /**
-   * Increments the counter on a partitioned peer. The partition lasts until the peer's log may have dropped the
-   * increment, so that only anti-entropy can deliver it to the peer's replacement.
+   * Increments the counter on a peer while it is partitioned. The partition lasts long enough that the increment may be
+   * dropped from the peer's log. Only anti-entropy can then deliver it to the peer's replacement.
    */
   #incrementWhilePartitioned(peer: StartStep): void {
     this.#addSteps({ op: 'partition', machines: [peer.machine] })
@@ -130,7 +130,7 @@ export class CounterHandoffGenerator {
   #createStartStep({ machine: seed, seeds, profile, listens }: StartStep, machine = this.#machines++): StartStep {
     const { releases } = this.#options
     const step: StartStep = { op: 'start', machine, seeds: seeds === 'name' ? seeds : [seed], profile, listens }
-    // This number is always generated, so that a seed produces the same steps with and without earlier releases.
+    // Always draw this random number, so that a random seed produces the same steps with and without earlier releases.
     const release = this.#random.below(4 * Math.max(1, releases))
     return release < releases ? { ...step, release } : step
   }

@@ -60,7 +60,7 @@ type OperatorFact =
    * ends of a link, or the peer that can't receive.
    */
   | { readonly is: 'disturbed'; readonly how: NetworkStep['op']; readonly names: readonly string[] }
-  /** All network faults were removed. Messages that a `clog` step held back keep arriving until time `from`. */
+  /** All network faults were removed. Messages that a `clog` step delayed may keep arriving until time `from`. */
   | { readonly is: 'healed'; readonly from: number }
   /** One of this process's connection attempts was rejected. */
   | { readonly is: 'turned away' }
@@ -117,12 +117,15 @@ type DataFact =
       readonly id: number
       readonly bytes: number
       readonly ttlMs: number
-      /** The ID of the value that the writer read for this key just before writing. */
+      /** The ID of the key's previous value, which the writer read just before this write. */
       readonly over: number | undefined
-      /** Only set for a `setDefault` write, to the time on the writer's clock. */
+      /** The time on the writer's clock. It is only set for `setDefault` writes. */
       readonly defaultAt?: number
     }
-  /** `setDefault` returned. `over` and `read` are the value IDs that the caller read before and after the call. */
+  /**
+   * Reported when a `setDefault` call returns. Every test value has a unique ID: `id` identifies the default value,
+   * `over` the key's value before the call, and `read` its value after the call.
+   */
   | {
       readonly is: 'defaulted'
       readonly key: string

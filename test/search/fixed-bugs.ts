@@ -50,13 +50,13 @@ const removeRoutingKeys = commands((command) => {
 /** Bugs in releases up to 1.8.0. */
 export const bugsThroughV18: Readonly<Record<string, BugSwitch>> = {
   /**
-   * A joining peer reported the end of its partial copy as the end of the log, so other peers treated later events in
-   * that log as new.
+   * A joining peer advertised the end of its partial copy of a log as the end of that log. Other peers then mistook the
+   * old events after that point for new ones.
    */
   'concurrent-join-hears-old-events': 'concurrentJoin',
   /**
-   * With signed logs, a forgotten peer could only rejoin through direct contact, which was rare unless it was a
-   * neighbor.
+   * With signed logs, a forgotten peer could only rejoin by contacting another peer directly. That rarely happened
+   * unless the two peers were neighbors.
    */
   'signed-peers-return-slowly': when(
     (plan) => plan.world.signed === true && peakProcessCount(plan.steps) > 5,
@@ -66,17 +66,20 @@ export const bugsThroughV18: Readonly<Record<string, BugSwitch>> = {
 
 /** Bugs in releases up to 1.7.0. Both were in the receiving peer. */
 export const bugsThroughV17: Readonly<Record<string, BugSwitch>> = {
-  /** `joined()` resolved without the keys that their writer had updated during the initial sync. */
+  /** `joined()` resolved with some keys missing if their writer updated them during the initial sync. */
   'joined-lacks-rewritten-keys': skipRuleInPastReleases('joinedHotKeys'),
-  /** A peer didn't count lost events if their sender started, or was forgotten, while that peer was unreachable. */
+  /**
+   * A peer didn't report lost events as missed if their sender started or was forgotten while the peer was unreachable.
+   */
   'member-misses-events-in-silence': skipRuleInPastReleases('eventCounted'),
 }
 
 /** Bugs in releases up to 1.5.0. */
 export const bugsThroughV15: Readonly<Record<string, BugSwitch>> = {
   /**
-   * A peer that couldn't receive anything was still considered alive, or flapped. The switch replaces that fault with
-   * cut links, which have the same effect on the peer but exempt the round from the check.
+   * A peer whose inbound traffic was blocked was still considered alive, or flapped between alive and dead. The
+   * workaround cuts each of its inbound links instead, which has the same effect on the peer but isn't subject to the
+   * check.
    */
   'deaf-peer-stays-alive': steps((step, _, plan) => {
     if (step.op !== 'deafen') return step
@@ -87,8 +90,8 @@ export const bugsThroughV15: Readonly<Record<string, BugSwitch>> = {
     return others.map(({ machine }): Step => ({ op: 'link', from: machine, to: step.machine, changes }))
   }),
   /**
-   * These releases needed an MTU of up to 1,428 bytes, so the switch exempts their machines from a small MTU. Other
-   * peers must still relay their data within the small MTU.
+   * Releases up to 1.5.0 needed an MTU of up to 1,428 bytes, so the workaround exempts their machines from the reduced
+   * MTU. Other peers must still relay those machines' data within the reduced MTU.
    */
   'batch-stuck-at-small-mtu': steps((step, _, plan) => {
     if (step.op !== 'narrow') return step
@@ -105,8 +108,8 @@ export const bugsThroughV15: Readonly<Record<string, BugSwitch>> = {
 /** Bugs in releases up to 1.2.0. */
 export const bugsThroughV12: Readonly<Record<string, BugSwitch>> = {
   /**
-   * If a call ended while its handler was waiting for a slot or for its stream's source, the handler hung and leaked
-   * both.
+   * If a call ended while its handler was waiting for a slot or for the source of its stream, the handler hung. Neither
+   * the slot nor the source was ever released.
    */
   'cancelled-download-leaks-slot': 'callFrees',
   /** A push that was still queued at its deadline or at shutdown was dropped without being reported. */
@@ -116,8 +119,8 @@ export const bugsThroughV12: Readonly<Record<string, BugSwitch>> = {
   /** If chunks were lost when a connection dropped, the stream continued with a gap. */
   'stream-has-gap': 'streamWhole',
   /**
-   * A restarted seed didn't wait for members to connect to it. It considered itself fully synced while it was empty, so
-   * a deploy lost all data.
+   * A restarted seed didn't wait for members to connect to it. It considered itself fully synced even though it had no
+   * data, so a deploy lost all data.
    */
   'restarted-seed-is-empty': steps((step, _, plan) => {
     if (step.op !== 'start' || step.seeds === 'name') return step
@@ -302,16 +305,16 @@ export const bugsThroughV11: Readonly<Record<string, BugSwitch>> = {
     ),
   ),
   /**
-   * Other peers only took over a killed writer's entries after a quarter of `forgetAfterMS`, and each joining peer
-   * started that delay over.
+   * Other peers waited for a quarter of `forgetAfterMS` before they took over a killed writer's entries, and that delay
+   * restarted on each joining peer.
    */
   'replacements-lose-killed-writer': when(
     (plan) => usesSharedData(plan) && plan.steps.some(isCrash) && plan.world.pace !== 'slow',
     limits(({ forgetAfterMS }) => ({ forgetAfterMS: Math.min(forgetAfterMS, 30_000) })),
   ),
   /**
-   * `joined()` resolved with partial data if the seed was still joining. This switch must come after all switches that
-   * add a `settle` step.
+   * `joined()` resolved with partial data if the seed was still joining. This entry must come after all the entries
+   * that add a `settle` step.
    */
   'joined-through-newcomer': steps((step, round) =>
     step.op === 'start' && round[0]?.op === 'settle' && round.some(isStart) ? [{ op: 'ready' }, step] : step,
@@ -326,7 +329,10 @@ function getPeersRunningAt(step: Step, plan: Plan): StartStep[] {
   return runningAfter(plan.steps.slice(0, plan.steps.indexOf(step)))
 }
 
-/** Whether a peer on an earlier release may lose one of its seeds at some point after the `visit` step. */
+/**
+ * Whether a peer on an earlier release may lose one of its seeds after the `visit` step, which adds many short-lived
+ * peers.
+ */
 function pastReleaseMayLoseSeed(plan: Plan): boolean {
   const visit = plan.steps.findIndex(({ op }) => op === 'visit')
   if (visit < 0) return false
@@ -351,7 +357,7 @@ function dropSharedDataIfManyExits(plan: Plan): Plan {
 
 /**
  * Restores the default `maxLegacyCopies` threshold, so that peers take over a departed peer's shared entries quickly.
- * The test can't observe a takeover, so it must finish before the cluster is treated as settled.
+ * The test can't tell when a takeover is in progress, so the takeover must finish before the `settle` step does.
  */
 function withDefaultMaxLegacyCopies(plan: Plan): Plan {
   const { maxLegacyCopies: _, ...thresholds } = plan.world.thresholds

@@ -2,12 +2,15 @@ import { randomChance, pick, shuffle, type Random } from '../../lib/common/pure/
 import { timingPresets, type Command, type Plan, type StartStep, type Step } from './plan.js'
 import { countMachines, limitRange, runningAfter, settle } from './rewrite.js'
 
-/** Maximum cluster size for these rounds. Every peer receives all writes, so larger clusters take too much CPU time. */
+/**
+ * Maximum cluster size for the steps in this file. Every peer receives all writes, so larger clusters take too much CPU
+ * time.
+ */
 const maxPeers = 6
 /** The approximate overhead of a log entry, in addition to its value. */
 const entryOverheadBytes = 150
 
-/** Generates extra rounds for the end of a plan, in which a peer could miss keys or events without noticing. */
+/** Generates steps for the end of a plan, which test whether a peer can miss keys or events without noticing. */
 export class MissedDataStepGenerator {
   readonly #basePlan: Plan
   readonly #random: Random
@@ -57,9 +60,9 @@ export class MissedDataStepGenerator {
   }
 
   /**
-   * Adds steps that publish events while one peer is partitioned or stalled, so that they may expire or be evicted
-   * before it returns. The sender may be a peer that it already knows, a new or restarted peer, or one that it forgets
-   * in the meantime.
+   * Adds steps that publish events while one receiver is partitioned or stalled, so that the events may expire or be
+   * evicted before the receiver returns. The sender is a peer that the receiver already knows, a new or restarted peer,
+   * or a peer that the receiver forgets in the meantime.
    */
   #publishWhileUnreachable(): void {
     while (this.#getRunningPeers().length < 3)
@@ -97,7 +100,7 @@ export class MissedDataStepGenerator {
 
   #createStartStep({ machine: seed, seeds, profile, listens }: StartStep, machine = this.#machineCount++): StartStep {
     const step: StartStep = { op: 'start', machine, seeds: seeds === 'name' ? seeds : [seed], profile, listens }
-    // This number is always generated, so that a seed produces the same steps with and without earlier releases.
+    // Always draw this random number, so that a random seed produces the same steps with and without earlier releases.
     const release = this.#random.below(2 * Math.max(1, this.#releases))
     return release < this.#releases ? { ...step, release } : step
   }

@@ -20,7 +20,10 @@ const specialRunSeedInterval = 250
 const sustainedFaultChance = 0.4
 /** The probability that a normal-sized run ends on low-bandwidth links, if it has data and a suitable cluster size. */
 const lowBandwidthChance = 0.3
-/** The probability that a normal-sized run ends with the rounds in `gaps.ts`, if it uses keys or events. */
+/**
+ * The probability that a normal-sized run ends with the steps from `gaps.ts`, which test for silently missed keys and
+ * events. It only applies to runs that use keys or events.
+ */
 const missedDataStepsChance = 0.5
 
 export function runSizeForSeed(seed: number): RunSize {
@@ -53,8 +56,8 @@ export function generatePlan(seed: number, size = runSizeForSeed(seed), releases
       ? new MissedDataStepGenerator({ world, steps }, releases, gaps).generate()
       : []
   steps.push(...gapRounds)
-  // The low-bandwidth round has a time limit. So does the gap round for keys, because a joining peer waits only 10 s
-  // for overwritten keys.
+  // Two kinds of step must finish within a time limit: catching up on low-bandwidth links, and joining while keys are
+  // being overwritten (see `gaps.ts`). In the latter, a joining peer waits at most 10 s for those keys.
   const hasTimeLimit = last.length > 0 || (gapRounds.length > 0 && world.features.includes('keys'))
   const maxPeers = Math.max(2 * peers + 4, peakProcessCount(steps))
   const profiles = world.profiles.map(limitPeers(maxPeers, random))
@@ -63,8 +66,8 @@ export function generatePlan(seed: number, size = runSizeForSeed(seed), releases
 }
 
 /**
- * Enables `counterHandoff` for a random fraction of the processes, which may be none or all of them. If the fraction
- * isn't 0, also adds rounds that exercise the option.
+ * Enables `counterHandoff` for a random fraction of the processes, from none to all of them. Unless the fraction is 0,
+ * this also adds steps that exercise the option.
  */
 function withCounterHandoff(plan: Plan, size: RunSize, releases: number, random: Random): Plan {
   const share = pick(random, [0, 0.6, 1, 1]) as number
@@ -107,7 +110,8 @@ function generateWorld(seed: number, size: RunSize, random: Random): World {
     ...defaultLimits,
     maxKeyBytes: oneOf(1_024, 1_024, 64),
     maxValueBytes: oneOf(8 << 20, 8 << 20, 100_000, 2_000),
-    // A peer that uses `believe` and reaches its state limit reports an error, and can't converge.
+    // Keep the limit high if the run uses `believe`, because a peer that reaches it would report an error and never
+    // converge.
     maxStateBytes: chosen.includes('beliefs') ? 64 << 20 : oneOf(64 << 20, 1 << 20, 1 << 16),
     maxEventBytes: oneOf(64 << 20, 64 << 20, 1 << 20, 1 << 16),
     ...(!chosen.includes('beliefs') && randomChance(random, 0.15) && { maxSharedBytes: oneOf(1 << 20, 1 << 18) }),

@@ -9,7 +9,10 @@ export const writerIdRules = {
 type IdRuleCheck = (rule: keyof typeof writerIdRules, holds: boolean, message: () => string) => void
 
 interface LedgerEntry {
-  /** The label of the process that holds the ID. A process that stops or dies with an ID remains its holder. */
+  /**
+   * The label of the process that owns the writer ID. A process that stops or dies without releasing an ID still owns
+   * it.
+   */
   holder: string | undefined
   share: number
 }
@@ -43,7 +46,7 @@ export class WriterIdLedger {
     return this.#entries.get(id)?.holder
   }
 
-  /** Stops tracking a process's IDs until another process receives them. */
+  /** Stops tracking a process's writer IDs until another process receives them. */
   forget(process: string): void {
     for (const [id, { holder }] of this.#entries) if (holder === process) this.#entries.delete(id)
   }

@@ -2,13 +2,16 @@ import { randomChance, pick, shuffle, type Random } from '../../lib/common/pure/
 import { timingPresets, type Command, type WriteRate, type Plan, type Step } from './plan.js'
 import { limitRange, runningAfter, settle } from './rewrite.js'
 
-/** Maximum cluster size for this round. Every peer receives a copy of every write, which costs CPU time. */
+/**
+ * Maximum cluster size for the low-bandwidth steps. Every peer receives a copy of every write, which costs CPU time.
+ */
 const maxPeers = 8
-/** This is long enough for each side of a partition to declare the other dead. */
+/** The duration of the partition, which is long enough for each side to declare the other dead. */
 const partitionMs = 6_000
 
 /**
- * Generates a final round that writes more data than low-bandwidth links can carry, and then lets the peers catch up.
+ * Generates steps for the end of a plan, which write more data than low-bandwidth links can carry and then let the
+ * peers catch up.
  */
 export class LowBandwidthGenerator {
   readonly #basePlan: Plan

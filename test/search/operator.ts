@@ -14,8 +14,8 @@ import type { Stage } from './stage.js'
 /** A stall up to this long isn't treated as a fault, because every busy process has event loop iterations this slow. */
 export const maxHarmlessStallMs = 100
 /**
- * How long to wait before first polling whether the cluster has settled, and how long it must then stay unchanged.
- * `brief` is used if there were only small writes and no faults.
+ * The timing of a `settle` step, as `[delay before the first poll, time that the cluster must stay unchanged]`. `brief`
+ * is used if there were only small writes and no faults.
  */
 const settleTimesMs = { brief: [2_000, 1_000], long: [convergenceTimeoutMs, 5_000] } as const
 /** If the cluster is still changing after this many polls, its state is read anyway. */
@@ -34,7 +34,7 @@ interface ManagedProcess {
   readonly makesCalls: boolean
   phase: 'joining' | 'joined' | 'stopping' | 'stopped'
   stalledUntil: number
-  /** Whether the process has yet to respond to the last command from `#commandAll`. */
+  /** Whether the process has yet to respond to the last command from `#sendToAllAndWait`. */
   isAwaitingResponse: boolean
 }
 
@@ -51,7 +51,7 @@ export class SearchOperator {
   readonly #byNumber: ManagedProcess[] = []
   /** The machines that are down, and so don't respond at all. */
   readonly #downMachines = new Set<number>()
-  /** Whether anything other than small writes has happened since the cluster last settled. */
+  /** Whether anything other than small writes has happened since the last `settle` step. */
   #needsLongSettle = true
   #cloggedUntil = 0
   #checksum = 0
@@ -71,7 +71,9 @@ export class SearchOperator {
     this.#slowness = timingPresets[world.pace].slowness
   }
 
-  /** Tracks each process's phase, stalls and responses from the facts that are reported about it. */
+  /**
+   * Updates a process's lifecycle phase, stalls and pending response from a reported action or observation (a fact).
+   */
   onFact(fact: Fact): void {
     const process = this.#byNumber[fact.by - 1]
     if (process === undefined) return
@@ -287,8 +289,9 @@ export class SearchOperator {
   }
 
   /**
-   * Reconnects each group of processes whose seeds are all gone by calling `addPeer`, as a human operator would have
-   * to. This has to be repeated every round, because `addPeer` ignores a peer that is already live.
+   * Calls `addPeer` to reconnect any group of processes whose seeds are all gone, as a human operator would have to.
+   * This is repeated at every `settle` step, because `addPeer` has no effect if the other peer is already considered
+   * alive.
    */
   #reconnectGroups(): void {
     const running = this.#getRunningProcesses()

@@ -53,7 +53,10 @@ export const stopTimeoutMs = 10_000
 export const convergenceTimeoutMs = 15_000
 /** The smallest MTU that peers must work with. */
 export const minMtu = 1_280
-/** The sliding window in which failed connection attempts are counted. It is the same for all timing presets. */
+/**
+ * The length of the sliding window over which failed connection attempts are counted. It is the same for all timing
+ * presets.
+ */
 export const dialWindowMs = 10_000
 
 /** The options that can differ between the peers of a cluster. */
@@ -96,13 +99,13 @@ export type Step =
   /** Reads every process's state, without removing any faults. */
   | { readonly op: 'inspect' }
   /**
-   * Cancels all rate-limited writes (those with a `pace`), and polls the processes until they catch up or time out.
-   * Doesn't remove any faults.
+   * Stops all steady-rate writes (commands with a `pace`), and then polls the processes until they catch up or time
+   * out. Doesn't remove any faults.
    */
   | { readonly op: 'catchUp' }
   /**
-   * Runs a short-lived process on each of `count` machines in turn, starting at machine `first`. Each process joins
-   * through machine `seed`, and then stops.
+   * Runs one short-lived process on each of `count` machines, one after another, starting with machine `first`. Each
+   * process joins through machine `seed`, and then stops.
    */
   | { readonly op: 'visit'; readonly first: number; readonly count: number; readonly seed: number }
   | { readonly op: 'stall'; readonly machine: number; readonly ms: number }

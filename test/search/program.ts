@@ -76,7 +76,10 @@ export class SearchProgram {
   #lastId: number
   /** Incremented by each shutdown, which cancels any write loops that are waiting for the `drain` event. */
   #stopCount = 0
-  /** Incremented by each `disarm` command, which cancels any rate-limited writes (those with a `pace`). */
+  /**
+   * Incremented by each `disarm` command, to cancel any steady-rate writes (commands with a `pace`) that are in
+   * progress.
+   */
   #cancelWritesCount = 0
   #isRunning = false
   readonly #commandsByHandler = new Map<HandlerKind, Command>()
@@ -340,7 +343,7 @@ export class SearchProgram {
   #delete({ space, ifPresent }: Extract<Command, { op: 'delete' }>, key: string): boolean {
     const { store, name } = this.#resolveStore(space, key)
     const over = readId(store.get(name))
-    // Only maps define what happens when you delete a key that the peer hasn't received yet.
+    // Skip deleting a key that this peer doesn't have, because only shared maps define what that does.
     if (over === undefined && (ifPresent === true || space !== 'maps')) return true
     store.delete(name)
     this.#env.report({ is: 'deleted', space, key, over })

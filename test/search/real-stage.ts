@@ -36,7 +36,10 @@ export class RealStage implements Stage {
   readonly #port: number
   readonly #record: (fact: Fact) => void
   readonly #children = new Map<number, ChildProcess>()
-  /** For each machine, a promise that resolves once its latest process has exited and all of its facts have arrived. */
+  /**
+   * For each machine, a promise that resolves once its latest process has exited and all of that process's reports have
+   * arrived.
+   */
   readonly #exits = new Map<number, Promise<unknown>>()
   readonly #stalledUntil = new Map<ChildProcess, number>()
 

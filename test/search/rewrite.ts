@@ -13,8 +13,8 @@ export type BugSwitch = PlanRewrite | Rule
 export const settle: Step = { op: 'settle' }
 
 /**
- * Creates a rewrite that maps each step with `replace`. Its `round` argument lists the steps that have been output
- * since the last `settle` step, including that step, or since the start if there is none.
+ * Creates a plan rewrite that maps each step with `replace`. The callback's `round` argument lists the steps that have
+ * been output so far, starting with the most recent `settle` step if there is one.
  */
 export function steps(
   replace: (step: Step, round: readonly Step[], plan: Plan) => Step | readonly Step[],

@@ -27,7 +27,8 @@ t.test('fixed random seeds find no violations, and exercise every rule often eno
     const planned = plan === undefined ? undefined : await search(t, '--plan', `test/search/${plan}.json`)
     if (planned !== undefined) t.equal(planned.code, 0, planned.output)
     const report = planned?.output ?? output
-    // If a rule is disabled because of a known issue, the runs must still reach it, so count how often it was skipped.
+    // A rule that is disabled because of a known issue must still be triggered by some run. For such a rule, count the
+    // skipped checks instead.
     const group = Object.values(knownIssues).includes(rule) ? 'excused' : 'checks'
     const count = Number(new RegExp(`^${group}: .*\\b${rule} (\\d+)`, 'm').exec(report)?.[1] ?? 0)
     const least = group === 'excused' ? 1 : (minRareChecks[rule] ?? minChecks)

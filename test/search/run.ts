@@ -20,13 +20,13 @@ export interface RunOptions {
   readonly isReal?: boolean
   /** The rules to skip. */
   readonly unchecked?: readonly Rule[]
-  /** Called with each fact. */
+  /** Called with each action or observation that is reported during the run. */
   readonly trace?: ((fact: Fact) => void) | undefined
 }
 
 export interface SearchOutcome {
   /**
-   * The rule violations from the first round that had any. The run stops there, because later results would be
+   * The rule violations that were found. The run stops as soon as a check finds any, because later results would be
    * meaningless.
    */
   readonly findings: readonly Finding[]
@@ -88,8 +88,8 @@ export async function run({ world, steps }: Plan, options: RunOptions = {}): Pro
 }
 
 /**
- * Truncates a plan for real processes to its first few rounds, because a real cluster takes up to 20 s to settle after
- * each one.
+ * Truncates a plan after its first few `settle` steps. This is used with real processes, which take up to 20 s to
+ * converge each time.
  */
 function firstRounds(steps: readonly Step[]): readonly Step[] {
   const ends = steps.flatMap(({ op }, index) => (op === 'settle' ? index : []))

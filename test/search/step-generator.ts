@@ -4,8 +4,8 @@ import { timingPresets, type Command, type StartStep, type Step, type World } fr
 
 const dayMs = 86_400_000
 /**
- * Once a run has started this many processes in addition to its initial ones, it gets no more deploys, faults or other
- * cluster actions.
+ * Maximum number of process starts in a run, not counting the initial processes. Once this is reached, no more deploys,
+ * faults or other cluster actions are generated.
  */
 const maxAdditionalStarts = 12
 
@@ -71,8 +71,8 @@ export class StepGenerator {
     let agesAt: number | undefined
     for (let round = 0; round < rounds; round++) {
       this.#addCommands(this.#oneOf(0, 2, 8))
-      // Only simulate the 60 days while no seed is missing. With any timing preset, each peer retries a missing seed
-      // every second, which would be five million attempts.
+      // A `long` run includes a 60-day wait. Insert it only at a point where all seeds are running, because each peer
+      // retries a missing seed every second with any timing preset, which would add five million attempts.
       if (round <= oldAge && (round === 0 || this.#areAllSeedsRunning())) agesAt = this.#steps.length
       for (let left = this.#oneOf(0, 1, 1, 2, 5); left > 0 && this.#startCount < peers + maxAdditionalStarts; left--) {
         pick(this.#random, actions)?.()
@@ -284,7 +284,7 @@ export class StepGenerator {
       profile: this.#random.below(world.profiles.length),
       listens: randomChance(this.#random, this.#listenerProbability),
     }
-    // This number is always generated, so that a seed produces the same steps with and without earlier releases.
+    // Always draw this random number, so that a random seed produces the same steps with and without earlier releases.
     const release = this.#random.below(2 * Math.max(1, releases))
     this.#startCount++
     this.#addSteps(release < releases ? { ...step, release } : step)

@@ -14,18 +14,18 @@ import { maxEncodedBytes } from './values.js'
 
 /** The highest MTU to test. At about this size and above, the largest datagram of any release fits. */
 const maxMtu = 1_420
-/** A round needs one degraded peer and two healthy ones, to check that the healthy peers still see each other. */
+/** Each fault needs one degraded peer and two healthy ones, to check that the healthy peers still see each other. */
 const minPeers = 3
 /**
- * Maximum cluster size for these rounds. In larger clusters, simulating the waits takes too much CPU time, and each
- * short-lived peer has to copy all the data.
+ * Maximum cluster size for the steps in this file. In larger clusters, simulating the waits takes too much CPU time,
+ * and each short-lived peer has to copy all the data.
  */
 const maxPeers = 30
 const shortLivedPeerLimits = { maxPeers: 6, maxBytes: 50_000 }
 
 /**
- * Generates extra rounds for the end of a plan, each of which injects one long-lasting fault into a settled cluster.
- * The test programs write data, and their state is checked while the fault is still active.
+ * Generates steps for the end of a plan, which inject long-lasting faults into a converged cluster, one at a time. The
+ * processes write data, and their state is checked while the fault is still active.
  */
 export class SustainedFaultGenerator {
   readonly #basePlan: Plan
@@ -53,8 +53,8 @@ export class SustainedFaultGenerator {
       () => this.#lowerMTU(),
       () => this.#terminateSeed(),
     ]
-    // Short-lived peers make digests large, but are soon forgotten, so start with the faults that interact with large
-    // digests.
+    // If the run adds short-lived peers to make digests large, start with the faults that interact with large digests,
+    // because those peers are soon forgotten.
     const faults = hasVisitors ? [endSeed, narrow, deafen] : shuffle(this.#random, [deafen, narrow, endSeed])
     for (const startFault of faults.slice(0, this.#oneOf(1, 2, 3))) {
       while (this.#getRunningPeers().length < minPeers) this.#addSteps(this.#createJoinStep(), { op: 'ready' })

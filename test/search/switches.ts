@@ -34,13 +34,14 @@ export function lacksPulls({ defaultConfig }: Release): boolean {
   return defaultConfig.capabilities?.additions.has('pulls') !== true
 }
 
-/** Whether a release is 1.7.0 or earlier, and so has the bugs in `silentGapBugs`. */
+/** Whether a release is 1.7.0 or earlier, and so has the bugs in `bugsThroughV17`. */
 export function hasBugsThroughV17({ Telepathine }: Release): boolean {
   return !('flushShared' in Telepathine.prototype)
 }
 
 /**
- * Whether a release is 1.8.0 or earlier, and so has the bugs in `discoveryBugs`. This can't be detected from its API.
+ * Whether a release is 1.8.0 or earlier, and so has the bugs in `bugsThroughV18`. This uses the version number, because
+ * the API doesn't reveal it.
  */
 export function hasBugsThroughV18({ version = '' }: Release): boolean {
   return /^1\.[0-8]\./.test(version)
@@ -64,10 +65,7 @@ export function getBugSwitchNames(
   })
 }
 
-/**
- * Applies the switches for the named bugs. Returns the plan with their triggers removed, and the rules that must be
- * skipped.
- */
+/** Works around the named bugs. Returns the plan with their triggers removed, and the rules that must be skipped. */
 export function applyBugSwitches(plan: Plan, names: readonly string[]): { plan: Plan; unchecked: Rule[] } {
   const chosen = names.map((name) => switches[name] as BugSwitch)
   return {

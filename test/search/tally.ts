@@ -37,7 +37,7 @@ export class Tally {
     else if (/^(held|missed|threw|peer:forgotten|peer:rejected)$/.test(fact.is)) this.#add('faults', fact.is)
   }
 
-  /** Counts created IDs, handoffs, and increments made under an ID that was inherited from another process. */
+  /** Counts writer ID activity: new IDs, handoffs, and increments that used an ID inherited from another process. */
   addWriterIdEvent(event: WriterIdEvent): void {
     if (event.is === 'id:created') this.#add('writerIds', 'created')
     else if (event.is === 'id:received') this.#add('writerIds', 'received')

@@ -45,8 +45,8 @@ export const loweredThresholds: Record<
   maxExchanges: [16, 32],
   maxUnknownPeers: [1, 2],
   maxDeadProbes: [1, 2],
-  // If more peers than this are forgotten, old state can reappear by design, so this must exceed the number of peers
-  // that one fault affects.
+  // These values must exceed the number of peers that a single fault affects. If more peers than this are forgotten,
+  // old state can reappear by design.
   maxForgottenMembers: [16, 64],
   maxOmissions: [1, 16],
   maxQueriedPeers: [1, 3],

@@ -1,4 +1,4 @@
-/** Plan predicates and rewrites that the switches for several known bugs share. */
+/** Shared helpers that detect or remove the triggers of known bugs in a test plan. */
 import { defaultLimits, type Command, type Plan, type Step } from './plan.js'
 import { commands, limits, settle, steps, type PlanRewrite } from './rewrite.js'
 import { maxEncodedBytes } from './values.js'

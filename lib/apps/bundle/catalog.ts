@@ -15,21 +15,24 @@ import { parseStatus, parseVersions, statusKeyPrefix, type VersionRef, type Want
 const log = createDebug('telepathine:apps')
 
 /**
- * Prefixes of the per-peer keys that advertise versions. A `storedKeyPrefix` key lists the stored versions of an app
- * directory, and a `ranKeyPrefix` key lists the versions of an app that have run.
+ * Prefixes of the per-peer keys that advertise versions. A `storedVersionsKeyPrefix` key lists the stored versions of
+ * an app directory, and a `runHistoryKeyPrefix` key lists the versions of an app that have run.
  */
 export const storedVersionsKeyPrefix = 'apps:stored:'
 export const runHistoryKeyPrefix = 'apps:ran:'
 
-/** A host on an older release may have a version without advertising it, so after this delay any host may be asked. */
+/**
+ * If no peer has advertised a version for this long, it is also requested from hosts that don't advertise it. A host on
+ * an older release may have a version without advertising it.
+ */
 const anyHostFallbackDelayMs = 1_000
 /** A download fails if no peer has advertised the version for this long. */
 const missingVersionTimeoutMs = 5_000
 /** Timeout for fetching manifests from other peers. */
 const manifestTimeoutMs = 3_000
 /**
- * An unsigned version number is ignored if it exceeds the highest signed one by more than this, so that a peer can't
- * exhaust the range of version numbers.
+ * Limits how far the version number in a start command can exceed the highest version in a signed manifest. Commands
+ * aren't signed, so higher numbers are ignored to prevent a peer from exhausting the range of version numbers.
  */
 const maxUnsignedVersionGap = 1_000
 const maxPrefetchedHashes = 10_000
@@ -74,7 +77,7 @@ export interface VersionCatalogDeps {
 export class VersionCatalog {
   readonly #deps: VersionCatalogDeps
   /**
-   * Manifest hashes of the versions that `downloadSpares` shouldn't request again, because their download has already
+   * Manifest hashes of the versions that `prefetchVersions` shouldn't request again, because their download has already
    * started or was rejected.
    */
   readonly #prefetchedHashes = new Set<string>()
@@ -132,8 +135,8 @@ export class VersionCatalog {
   }
 
   /**
-   * Finds the code for a version returned by {@link VersionCatalog.ran}. Rejects with the same errors as
-   * {@link VersionCatalog.resolveRequested}.
+   * Finds the code for a version returned by {@link VersionCatalog.getRunHistory}. Rejects with the same errors as
+   * {@link VersionCatalog.resolveRequestedCode}.
    */
   async resolveEarlierCode(app: string, { hash, version }: VersionRef, signal: AbortSignal): Promise<AppCode> {
     return hash === undefined
@@ -142,8 +145,8 @@ export class VersionCatalog {
   }
 
   /**
-   * Downloads the requested version and the last version that ran, so that both remain available if the peers that run
-   * the app go away.
+   * Downloads the requested version and the most recent version that has run, as spare copies. This keeps both
+   * available if the peers that run the app go away.
    */
   prefetchVersions(app: string, want: Want, signal: AbortSignal, onStored: () => void): void {
     const names = [{ hash: want.hash, version: undefined }, ...this.getRunHistory(app).slice(0, 1)]
@@ -172,7 +175,8 @@ export class VersionCatalog {
   }
 
   /**
-   * Summarizes the versions of an app directory. Queries other peers, because a peer that joined late may have none.
+   * Summarizes the versions of an app directory. This queries other peers, because a peer that joined late may not
+   * store any versions itself.
    */
   async summarizeVersions(folder: string): Promise<VersionSummary> {
     const manifests = await this.#fetchManifests(folder)

@@ -21,14 +21,16 @@ export const distributionServiceName = 'telepathine.apps'
 const chunkBytes = 2 << 20
 /**
  * The number of copies of an archive that a peer uploads before it pauses for a cooldown. Each receiver then uploads
- * the same number, so n peers have the archive after log₃ n rounds. The sender enforces the limit, because receivers on
- * a busy machine would otherwise keep downloading from the original peer.
+ * the same number, so the number of peers with the archive triples at each step, and reaches n after log₃ n steps. The
+ * sender enforces the limit, because receivers on a busy machine would otherwise keep downloading from the original
+ * peer.
  */
 const maxUploadsPerCooldown = 2
 /**
- * Minimum time for which a peer stops uploading an archive after sending `maxCopiesPerRound` copies. The actual
- * cooldown is twice the duration of the last transfer, if that is longer. It gives the receivers time to unpack and
- * advertise the archive. Afterwards, uploads resume, so that peers that joined late can still download it.
+ * Minimum length of the cooldown, during which a peer stops uploading an archive after sending `maxUploadsPerCooldown`
+ * copies. The actual cooldown is twice the duration of the last transfer, if that is longer. The pause gives the
+ * receivers time to unpack and advertise the archive. Uploads then resume, so that peers that joined late can still
+ * download it.
  */
 const minCooldownMs = 10_000
 const retryDelayMs = 100
@@ -113,7 +115,10 @@ export class AppDistributor {
     return stored
   }
 
-  /** Downloads an archive unless it is already stored. Rejects with the same errors as {@link AppDistributor.get}. */
+  /**
+   * Downloads an archive unless it is already stored. Rejects with the same errors as
+   * {@link AppDistributor.getVersion}.
+   */
   async getArchive(manifest: Manifest, holders: () => readonly string[], signal: AbortSignal): Promise<void> {
     if (await this.#store.has(manifest.sha256)) return
     try {
@@ -126,8 +131,8 @@ export class AppDistributor {
   }
 
   /**
-   * Asks each peer once for a manifest, and resolves to undefined if none of them sends it. Rejects with the same
-   * errors as {@link AppDistributor.get}.
+   * Requests a manifest from each peer in turn, and resolves to undefined if none of them sends it. Rejects with the
+   * same errors as {@link AppDistributor.getVersion}.
    */
   async manifest(
     hash: string,
@@ -176,7 +181,8 @@ export class AppDistributor {
 
   /**
    * Downloads the entire archive from a single peer, and tries the next peer if that fails. This is the fallback when
-   * an archive assembled from several peers fails its checksum, because it identifies the peer that sends bad data.
+   * an archive assembled from several peers fails its checksum. Using one peer at a time reveals which peer sends bad
+   * data.
    */
   async #downloadFromOnePeer(
     manifest: Manifest,

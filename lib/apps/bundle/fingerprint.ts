@@ -7,8 +7,9 @@ import { archiveLimits } from './manifest.js'
 const ignoredNamePattern = /^\.(git|telepathine)$|\.log$/
 
 /**
- * Whether any of `files` outside `dir` may have changed since `time` (Unix ms). Only files in packages can be checked,
- * because any other file may have been loaded through a symlink that now points elsewhere.
+ * Whether any of `files` outside `dir` may have changed since `time` (Unix ms). Only files under `node_modules` can be
+ * checked. Any other file is assumed to have changed, because it may have been loaded through a symlink that now points
+ * elsewhere.
  */
 export async function hasChangedSince(files: readonly string[], dir: string, time: number): Promise<boolean> {
   const outside = [...new Set(files)].filter((file) => !file.startsWith(dir + sep))
@@ -49,8 +50,8 @@ export async function fingerprint(dir: string): Promise<string> {
 }
 
 /**
- * Returns the real paths of the packages in the `node_modules` of each ancestor of `dir`. They matter because pnpm
- * updates a package by repointing a symlink, without touching the old files.
+ * Returns the real paths of the packages in the `node_modules` of each ancestor of `dir`. The fingerprint includes
+ * these paths, because pnpm updates a package by changing a symlink, without touching the old files.
  */
 async function ancestorPackagePaths(dir: string): Promise<string[]> {
   const parent = dirname(dir)

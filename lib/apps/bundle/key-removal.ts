@@ -16,7 +16,7 @@ export interface KeyRemovalResult {
 
 /** The size of a tar header, in bytes. File contents are padded to a multiple of it. */
 const tarBlockSize = 512
-/** A hash of the archive hash and private key that were last passed to `markKeyFree`. */
+/** Identifies the archive and private key that were last passed to `markKeyFree`. It is a hash of the two combined. */
 let lastCleanArchiveId: string | undefined
 
 /** Records that an archive was packed with the key excluded, so that `removeKey` doesn't need to scan it. */
@@ -25,8 +25,8 @@ export function markKeyFree(sha256: string, privateKey: string): void {
 }
 
 /**
- * Rewrites an archive in place without the files that contain the signing key, and returns its new hash and sizes.
- * Returns undefined if there is nothing to remove and the caller's hash and sizes are still correct.
+ * Removes the files that contain the signing key from an archive, rewriting it in place. Returns the archive's new hash
+ * and sizes, or undefined if there is nothing to remove and the caller's hash and sizes are still correct.
  */
 export function removeKey(
   { archive, sha256 }: { readonly archive: string; readonly sha256: string },

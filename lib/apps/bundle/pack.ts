@@ -81,9 +81,9 @@ export async function packApp(
 }
 
 /**
- * Moves a file with a short ASCII name to the front of the list. A tar file starts with its first entry's name, and
- * peers check that first character to recognize the format. Such a file always exists, because the app's entry point is
- * named after the app.
+ * Moves a file with a short ASCII name to the front of the list. A tar file starts with the name of its first entry,
+ * and peers check the first character of that name to recognize the format. There is always a suitable file, because
+ * the app's entry point is named after the app.
  */
 function moveAsciiNameToFront(files: readonly string[]): readonly string[] {
   const first = files.find((path) => /^[\w@.-][ -~]{0,98}$/.test(path))

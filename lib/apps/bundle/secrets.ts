@@ -26,9 +26,9 @@ const maxInflatedBytes = 256 << 20
 const maxGzipDepth = 2
 
 /**
- * Creates a scanner for a key's 32 secret bytes, which appear in all of its formats (DER, PEM, JWK and OpenSSH). It
- * finds them as raw bytes, as hex or base64, under one additional level of encoding, and inside gzip data. If
- * `privateKey` isn't a valid key, the scanner never matches.
+ * Creates a function that searches data for a private key. It looks for the key's 32 secret bytes, which appear in
+ * every key format (DER, PEM, JWK and OpenSSH). The bytes are found if they are raw, encoded as hex or base64, encoded
+ * a second time, or inside gzip data. If `privateKey` isn't a valid key, the function never finds a match.
  */
 export function createKeyScanner(privateKey: string): KeyScanner {
   const words = new Map<number, [needle: Buffer, offset: number][]>()

@@ -20,9 +20,11 @@ export interface StagedApp {
 }
 
 /**
- * Copies an app's directory, including `node_modules`, and replaces symlinks with their targets. pnpm links to packages
- * in a store, where a package's dependencies are its siblings. In the copy, they move into that package's own
- * `node_modules`. Declared dependencies that are installed in an ancestor directory are copied in too.
+ * Copies an app's directory, including `node_modules`, and replaces symlinks with their targets.
+ *
+ * pnpm keeps a package's dependencies next to that package in its store. In the copy, those dependencies are placed in
+ * the package's own `node_modules` instead. Declared dependencies that are installed in an ancestor directory are
+ * copied too.
  *
  * @param hasKey detects files that contain the signing key, which are excluded
  * @throws TelepathineError `ERR_VALUE` if a file can't be copied, or `ERR_TOO_LARGE`
@@ -71,7 +73,8 @@ class AppCopier {
   async #copySingleFileModules(modules: string, path: string): Promise<void> {
     for (const name of await readdir(modules).catch(() => [])) {
       const stats = await stat(join(modules, name)).catch(() => undefined)
-      // Exclude .bin, because its symlinks would become copies whose relative imports fail.
+      // Exclude `.bin`. Its symlinks would be replaced by copies of the scripts, which would break their relative
+      // imports.
       if (name === '.bin' || excludedNamePattern.test(name) || !stats) this.leftOut.push(`${path}/${name}`)
       else if (stats.isFile() && !toolingFilePattern.test(name))
         await this.#copyFile(join(modules, name), `${path}/${name}`, stats.size)
@@ -162,8 +165,8 @@ async function findDependencies(dir: string): Promise<Map<string, string>> {
 }
 
 /**
- * Adds the transitive dependencies of packages that are installed outside the app's directory to `packages`. Hoisting
- * them to the top level means that each is copied only once.
+ * For each package that is installed outside the app's directory, adds its transitive dependencies to `packages`.
+ * Hoisting the dependencies to the top level means that each is copied only once.
  */
 async function hoistDependencies(packages: Map<string, string>, app: string): Promise<void> {
   for (const real of packages.values()) {

@@ -16,15 +16,18 @@ const log = createDebug('telepathine:apps')
  * isn't a valid app name, so it can't collide with one.
  */
 export const claimsDirName = '.claims'
-/** Unless there is other evidence that a host is alive, it is considered dead once its files are this old. */
+/**
+ * An app host is considered dead if its files haven't been updated for this long, unless there is other evidence that
+ * it is alive.
+ */
 const deadHostTimeoutMs = 24 * 3_600_000
 const renewalIntervalMs = 600_000
-/** Longer socket paths are silently truncated. */
+/** Maximum length of a Unix socket path, in bytes. Longer paths are silently truncated. */
 const maxSocketPathBytes = 100
 
 /**
- * The directories of the app hosts in this process. They are removed on exit, because other hosts would otherwise keep
- * the archives that these hosts claimed for another day.
+ * The `hosts/<id>` directories of the app hosts in this process. They are removed on exit. Otherwise, other hosts would
+ * consider these hosts alive for another day, and couldn't delete the archives that they claimed.
  */
 const ownHostDirs = new Set<string>()
 
@@ -88,8 +91,8 @@ export class StoreClaims {
 
   /** Deletes the files that dead hosts left behind. Resolves to the hashes of the archives that other hosts claim. */
   async cleanUpDeadHosts(): Promise<Set<string>> {
-    // List the claims before the hosts. A host creates its directory before its claims, so with this order, a new
-    // host's claim can't be mistaken for a dead host's.
+    // List the claim files before the host directories. A host creates its directory first, so this order ensures that
+    // a new host's claim isn't mistaken for one that a dead host left behind.
     const claims = await listDir(this.#claimsPath)
     const live = new Set<string>()
     for (const id of await listDir(join(this.#storeDir, 'hosts'))) {
@@ -197,14 +200,15 @@ function removeOwnHostDirs(): void {
 }
 
 /**
- * Resolves to whether the app host that owns `dir` may still be alive, and deletes any sockets in `dir` that refuse
+ * Resolves to whether the app host that owns `dir` may still be alive. Also deletes any sockets in `dir` that refuse
  * connections.
  *
- * A host on release 1.5.0 listens on a socket instead of updating its directory's mtime. A refused connection doesn't
- * prove that the host is dead, because a socket created under another kernel also refuses connections.
+ * A host on release 1.5.0 shows that it is alive by listening on a socket, instead of updating its directory's mtime. A
+ * refused connection doesn't prove that the host is dead, because a socket also refuses connections if it was created
+ * under a different OS kernel.
  */
 async function mayHostBeAlive(dir: string): Promise<boolean> {
-  // Check this first, because deleting a socket updates the directory's mtime.
+  // Check the directory's mtime first, because deleting a socket updates it.
   const wasRecent = await isRecentlyModified(dir)
   for (const entry of await readdir(dir, { withFileTypes: true }).catch(() => [])) {
     if (!entry.isSocket()) continue

@@ -29,7 +29,7 @@ export interface StoredVersion {
 /** The number of recent versions of each app that are kept even if no start or stop command refers to them. */
 const retainedVersionCount = 2
 
-/** The information that a store needs from its app host. */
+/** The callbacks that an app host provides to its {@link VersionStore}. */
 export interface VersionStoreDeps {
   /** Whether an app from this archive is running. */
   isArchiveInUse(sha256: string): boolean
@@ -198,8 +198,8 @@ export class VersionStore {
   }
 
   /**
-   * Deletes the archives and directories of removed versions, unless they are still running or another host claims
-   * them.
+   * Deletes the archives and unpacked directories of removed versions. Skips any that are still running, or that
+   * another app host has claimed (marked as in use).
    */
   async #removeObsoleteArchives(): Promise<void> {
     for (const sha256 of this.#obsoleteArchives) {
@@ -246,8 +246,8 @@ export class VersionStore {
     // Without this file, a package.json in an ancestor directory would determine the apps' module type.
     const moduleType = join(this.#dir, 'trees', 'package.json')
     if ((await readJsonFile(moduleType)) === undefined) await writeFile(moduleType, '{}\n')
-    // List the archives before the claims and manifests. A host claims an archive before writing it, so an archive that
-    // another host is adding can't be mistaken for an unreferenced one.
+    // List the archives before the claim files and manifests. An app host creates its claim file before it writes the
+    // archive, so this order ensures that a newly added archive isn't mistaken for an unreferenced one.
     const [archives, trees] = await Promise.all([
       readdir(join(this.#dir, 'archives')),
       readdir(join(this.#dir, 'trees')),
@@ -265,8 +265,8 @@ export class VersionStore {
   }
 
   /**
-   * Deletes the archives and directories that no manifest or claim refers to. A reference from a manifest signed with
-   * an untrusted key still protects them.
+   * Deletes the archives and unpacked directories that aren't referenced by any manifest or claim file. This takes all
+   * manifests into account, including those signed with an untrusted key.
    */
   async #removeUnreferenced(found: Record<string, readonly string[]>, referenced: ReadonlySet<string>): Promise<void> {
     for (const [kind, names] of Object.entries(found)) {

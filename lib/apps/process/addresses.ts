@@ -18,7 +18,8 @@ export async function mayOwnAddress(pid: number | undefined, address: number | s
   if (process.platform !== 'linux' || pid === undefined || address === undefined) return true
   try {
     const sockets = await findSockets(address)
-    // With no open socket, the owner is unknown. The old version may have left a socket file behind.
+    // If no open socket is bound to the address, assume that the app owns it, because the old version may have left a
+    // socket file behind.
     if (sockets.size === 0) return true
     for (const member of await findProcessTree(pid)) {
       const fdDir = `/proc/${member}/fd`
@@ -44,7 +45,7 @@ async function findSockets(address: number | string): Promise<Set<string>> {
   const inodes = isPort
     ? rows.filter((row) => Number.parseInt(row[1]?.split(':')[1] ?? '', 16) === address).map((row) => row[9])
     : rows.filter((row) => row[7] === address).map((row) => row[6])
-  // A closed connection stays in the table for a while, with inode 0.
+  // Skip inode 0, which marks a closed connection that is still listed in `/proc/net`.
   return new Set(inodes.filter((inode) => inode !== '0').map((inode) => `socket:[${inode}]`))
 }
 

@@ -8,8 +8,8 @@ const log = createDebug('telepathine:apps')
 
 /**
  * A temporary file that lists the cancelled tasks that an app hasn't acknowledged yet. The shim in the app's process
- * checks the file before it starts a task, because a cancellation in the IPC channel waits behind large inputs, and
- * isn't read while the app blocks its event loop.
+ * checks the file before it starts a task. The IPC channel isn't fast enough for this, because a cancellation can be
+ * queued behind large inputs, and isn't read while the app blocks its event loop.
  */
 export class CancelFile {
   readonly path = resolve(tmpdir(), `telepathine-cancelled-${randomUUID()}`)

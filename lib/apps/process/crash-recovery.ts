@@ -37,7 +37,7 @@ export interface CrashRecoveryDeps {
  */
 export class CrashRecovery {
   readonly #deps: CrashRecoveryDeps
-  /** The crash history of each job, keyed by job token. */
+  /** The crash history of each job, keyed by job ID. */
   readonly #crashHistories = new Map<string, CrashHistory>()
   /** Resolves when the last job queued to run in isolation has finished. */
   #isolationQueue: Promise<unknown> = Promise.resolve()
@@ -86,8 +86,9 @@ export class CrashRecovery {
   }
 
   async #runIsolated(token: string, input: unknown, options: TaskOptions): Promise<unknown> {
-    // Limit the jobs known to have caused a crash to half of the app's concurrency. Jobs that are only suspected are
-    // few, so they need no limit.
+    // Jobs that are known to have caused a crash are rejected once the number of isolated jobs, running or waiting,
+    // reaches half of the app's concurrency. Jobs that are only suspected of causing one are few, so they need no
+    // limit.
     const limit = Math.floor(this.#deps.sharedRunner().spec.config.concurrency / 2)
     if (this.#crashHistories.get(token)?.isCause === true && this.#isolationQueueLength >= limit) throw busyError()
     this.#isolationQueueLength++

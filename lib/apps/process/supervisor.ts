@@ -27,8 +27,7 @@ export interface SupervisorDeps extends RunnerOptions {
    */
   waitForTurn(app: string, want: Want, signal: AbortSignal): Promise<boolean>
   /**
-   * Whether the start command `want` has successfully started the app on any peer. If so, a failed start on this peer
-   * is retried.
+   * Whether the start command `want` has succeeded on any peer. If so, this peer retries when the app fails to start.
    */
   isProven(app: string, want: Want): boolean
   /** Publishes the app's new status. */
@@ -40,17 +39,14 @@ export interface SupervisorDeps extends RunnerOptions {
   onCodeRejected(app: string, error: Error): void
 }
 
-/**
- * How long a new version must stay up on the canary, which is the first peer to try it, before it replaces the old
- * version.
- */
+/** How long a new version must stay up on the canary (the first peer to try it) before it replaces the old version. */
 const canaryUptimeMs = 1_000
 /** Maximum number of earlier versions to try after a start command fails. */
 const maxFallbackVersions = 3
 
 /** The checks that a new process must pass before it is considered to be running. */
 interface StartupChecks {
-  /** Whether this peer is the first to try the version, in which case it must stay up for `canaryUptimeMs`. */
+  /** Whether this peer is the first to try the version. If so, the process must stay up for `canaryUptimeMs`. */
   readonly isCanary: boolean
   readonly mustAcceptTasks: boolean
   /**
@@ -98,9 +94,9 @@ export class AppSupervisor {
   #withdrawCallback: Withdraw | undefined
   /** Whether this peer should offer the app's service whenever the app is up. */
   #shouldOfferService = false
-  /** Whether the service is being offered for an app that doesn't accept tasks yet. */
+  /** Whether the app's service is advertised even though the app doesn't accept tasks yet. */
   #isAdvertisedAsStarting = false
-  /** Whether the previous runner, which the current runner replaced, accepted tasks. */
+  /** Whether the runner that preceded the current one accepted tasks. */
   #previousAcceptedTasks = false
   /** Replaced runners that are finishing their remaining tasks, mapped to their archive hashes. */
   readonly #drainingRunners = new Map<AppRunner, string | undefined>()
@@ -112,8 +108,8 @@ export class AppSupervisor {
   /** Why this peer can't run the app despite being selected. */
   #blockedReason: string | undefined
   /**
-   * Whether `#runner` is running the code that the latest command requested. Until then, the runner's state must not be
-   * published as that command's result.
+   * Whether `#runner` is running the code that the latest command requested. While this is false, the runner's state
+   * must not be published as that command's result.
    */
   #isRunnerCurrent = false
   #status: Standing = {
@@ -158,7 +154,7 @@ export class AppSupervisor {
     return this.#code?.archive
   }
 
-  /** Whether an app from this archive is still running on this peer. */
+  /** Whether this peer is still running the app from the archive with this hash. */
   isArchiveInUse(archive: string): boolean {
     return (
       this.archive === archive ||
@@ -186,7 +182,8 @@ export class AppSupervisor {
     this.#blockedReason = blockedReason
     this.#isRunnerCurrent = false
     this.#backoff = new RestartBackoff()
-    // Reset the status, so that a caller waiting for this command doesn't mistake the previous state for its result.
+    // Reset the status, so that a caller that is waiting for this command doesn't mistake the previous status for the
+    // command's result.
     const fresh = { order: want.order, error: blockedReason, tried: false }
     if (blockedReason !== undefined) this.#publishStatus({ ...fresh, state: 'failed' })
     else if (this.#shouldRun) this.#publishStatus({ ...fresh, state: 'starting' })
@@ -237,7 +234,7 @@ export class AppSupervisor {
     } catch (error) {
       if (signal.aborted) return
       const { code, message } = error as NodeJS.ErrnoException
-      // The old version keeps running.
+      // Publish the failure. If an old version is running, it keeps running.
       this.#publishStatus({ state: 'failed', order, error: message.slice(0, maxErrorLength) })
       if (code === 'ERR_DENIED') this.#deps.onCodeRejected(this.app, error as Error)
       await this.#recoverFromFailure(error, signal)
@@ -245,7 +242,8 @@ export class AppSupervisor {
   }
 
   /**
-   * Recovers from a failed command by running the last version that ran. Retries the start if it could succeed later.
+   * Recovers from a failed start command. If no version is running, falls back to an earlier version that has run
+   * before. Also schedules a retry of the command if it could succeed later.
    */
   async #recoverFromFailure(failure: unknown, signal: AbortSignal): Promise<void> {
     if (!this.#runner) await this.#startEarlierVersion(signal)
@@ -260,8 +258,8 @@ export class AppSupervisor {
 
   #shouldRetry(failure: unknown): boolean {
     if (failure instanceof VersionMissingError) return true
-    // Retry only if no older version is running, because each retry would stop that version in case it holds the port
-    // or lock.
+    // Retry only if no older version is running. Each retry would stop that version, on the assumption that it may be
+    // holding the port or lock.
     if (failure instanceof ResourceInUseError && !this.#runner) return true
     return (failure as NodeJS.ErrnoException).code !== 'ERR_DENIED' && this.#deps.isProven(this.app, this.#desiredState)
   }
@@ -316,8 +314,8 @@ export class AppSupervisor {
   }
 
   /**
-   * Whether a new version must be ready for tasks before it is considered to be running. This is required if the
-   * previous version may have been a worker, so that tasks aren't left without one.
+   * Whether a new version must be ready for tasks before it is reported as running. This is required if the previous
+   * version may have accepted tasks, so that a deploy doesn't leave them unserved.
    */
   #mustAcceptTasks({ hash }: Want, isFirst: boolean): boolean {
     if (this.#runner) return this.#runner.hasAcceptedTasks
@@ -344,7 +342,7 @@ export class AppSupervisor {
     } catch (error) {
       await runner.stop()
       if (signal.aborted || error instanceof UnusedHandlerError || !runner.isResourceInUse) throw error
-      // Stopping the old version won't free an address that an unrelated program holds.
+      // Fail if an unrelated program is using the address, because stopping the old version wouldn't free it.
       if (!this.#runner || !(await mayOwnAddress(this.#runner.pid, runner.addressInUse)))
         throw new ResourceInUseError(error as Error)
     } finally {
@@ -445,7 +443,10 @@ export class AppSupervisor {
     if (this.#status.state === 'stopped' && holds !== this.#status.holds) this.#publishStatus({ holds })
   }
 
-  /** Returns the requested version's manifest hash if other peers can download that version from this one. */
+  /**
+   * Returns the manifest hash of the requested version if this peer stores that version, so that other peers can
+   * download it from here. Otherwise, returns undefined.
+   */
   #getStoredManifestHash(): string | undefined {
     const { hash } = this.#desiredState
     return hash !== undefined && this.#deps.catalog.has(hash) ? hash : undefined
@@ -467,7 +468,10 @@ export class AppSupervisor {
     }
   }
 
-  /** Stops the app like {@link AppSupervisor.close}, unless `resumeSignal` aborts before its tasks have finished. */
+  /**
+   * Stops accepting tasks, and stops the app once its running tasks have finished or after `graceMs`. If `resumeSignal`
+   * aborts in the meantime, the app's process is left running.
+   */
   async #drainAndStop(graceMs: number, resumeSignal?: AbortSignal): Promise<void> {
     this.#shouldOfferService = false
     this.#withdrawService()

@@ -11,9 +11,9 @@ export interface Want {
   /** The start or stop command's ID. Peers that have acted on the command report it in {@link Standing.order}. */
   readonly order: string
   /**
-   * When the command was issued, as Unix time in milliseconds. It is always higher than the previous command's
-   * timestamp, and the latest command wins. Without it, gossip would keep whichever command was written last, which
-   * could be a stale one from a peer that had been offline.
+   * When the command was issued, as Unix time in milliseconds. This timestamp is always higher than the previous
+   * command's, and the command with the highest one wins. Without a timestamp, gossip would keep whichever command was
+   * written last, which could be a stale one from a peer that had been offline.
    */
   readonly at: number
   /** The number of peers that should run the app, or `undefined` for all peers. */
@@ -23,8 +23,8 @@ export interface Want {
   /** The version number from the manifest. */
   readonly version: number | undefined
   /**
-   * Set if the app was accepting tasks when the command was issued, which a restarting or joining peer has no other way
-   * of knowing. Ignored by telepathine 1.3.0 and earlier.
+   * Set if the app was accepting tasks when the command was issued. A restarting or joining peer has no other way to
+   * know this. Ignored by telepathine 1.3.0 and earlier.
    */
   readonly replacesWorker?: true
 }
@@ -51,8 +51,8 @@ export interface Standing {
   /** The error message, if the app failed. */
   readonly error: string | undefined
   /**
-   * Explains why a running app isn't accepting tasks, in case that is unintended. After a failure, it notes that the
-   * old process is still running.
+   * A hint for diagnosing problems. If the app is running but unexpectedly isn't accepting tasks, this explains why. If
+   * the app failed to start, this may say that its old process is still running.
    */
   readonly notice?: string
   /** Whether the peer launched the app for this command. If so, any failure is due to the app rather than the peer. */
@@ -87,8 +87,8 @@ const maxVersions = 256
 /** Maximum length of a published error message, in characters. */
 export const maxErrorLength = 2_000
 /**
- * How far in the future another peer's command timestamp may be. Later timestamps are rejected, because the latest
- * command wins, so such a command could never be replaced.
+ * How far in the future another peer's command timestamp may be. A command that exceeds this limit is rejected. The
+ * highest timestamp wins, so such a command could never be replaced.
  */
 const maxClockSkewMs = 86_400_000
 

@@ -25,7 +25,10 @@ export interface StoredCommand {
    * cluster restart, because a single broken canary peer could otherwise keep the app down everywhere.
    */
   readonly isProven: boolean
-  /** The most recent versions that have run under any command, highest first. Earlier releases ignore this field. */
+  /**
+   * The most recent versions of the app that have run, highest first. This history is kept when the command changes.
+   * Earlier releases ignore this field.
+   */
   readonly ran: readonly VersionRef[]
 }
 
@@ -70,7 +73,8 @@ export class CommandStore {
       if (!isAppName(app) || !read) continue
       const known = this.#commands.get(app)
       const latest = known && !isNewerCommand(read, known.want) ? known : { want: read, isProven: isProven === true }
-      // Files written by earlier releases have no `ran` list.
+      // Files written by earlier releases have no `ran` list, so use the command's own version if it has started
+      // successfully.
       const proven = isProven === true ? [{ hash: read.hash, version: read.version ?? 0 }] : []
       this.#commands.set(app, { ...latest, ran: parseVersions(ran ?? proven).slice(0, maxRunHistory) })
     }
@@ -125,7 +129,10 @@ export class CommandStore {
     this.#save()
   }
 
-  /** Whether the version with this manifest hash is requested by a command, or is one of the last versions that ran. */
+  /**
+   * Whether the version with this manifest hash must be kept, because a command requests it or it is in an app's run
+   * history.
+   */
   needs(hash: string): boolean {
     return [...this.#commands.values()].some(({ want, ran }) => [want, ...ran].some((name) => name.hash === hash))
   }

@@ -1,8 +1,8 @@
 import type { Standing } from './app-state.js'
 
 /**
- * How long to wait for a new version to become ready for tasks before it replaces a version that accepts tasks. The
- * wait is limited because the new version may intentionally not accept any.
+ * How long to wait for a new version to become ready for tasks, if the version that it replaces accepts tasks. The wait
+ * is limited because the new version may intentionally not accept any.
  */
 export const handoffTimeoutMs = 60_000
 
@@ -15,13 +15,13 @@ export const handoffTimeoutMs = 60_000
  * based on the statuses that the others publish.
  */
 export type RolloutStep =
-  /** This peer tries the version first. */
+  /** This peer is the canary, which tries the version before the others. */
   | { readonly kind: 'first' }
   /** The version is running on another peer, so this peer can start it. */
   | { readonly kind: 'next' }
-  /** The first peer is still trying the version. */
+  /** The canary peer is still trying the version. */
   | { readonly kind: 'wait' }
-  /** The version failed on the first peer. */
+  /** The version failed on the canary peer. */
   | { readonly kind: 'never'; readonly peer: string; readonly error: string }
 
 /**

@@ -15,7 +15,7 @@ interface Options extends JoinOptions {
 
 /**
  * `discoveryTimeoutMs` is the maximum time to wait for agents. Discovery ends earlier if no additional agent appears
- * for `discoveryQuietMs`.
+ * for `discoveryIdleTimeoutMs`.
  */
 const discoveryTimeoutMs = 5_000
 const discoveryIdleTimeoutMs = 300

@@ -142,10 +142,10 @@ async function sendAndWait(client: PeerClient, path: string, job: TaskRequest, o
   let token: string | undefined
   try {
     // If the command is interrupted, still wait briefly for the response. The peer may already have stored the job, and
-    // the response is the only way to get its token.
+    // the response is the only way to get the job ID (token).
     token = ((await client.request(path, { ...job, signal: delayAbort(signal) })) as EnqueueResponse).token
-    // Print the token now, in case the command is killed. It goes to stderr because scripts expect only the result on
-    // stdout.
+    // Print the job ID (token) now, in case the command is killed. It goes to stderr because scripts expect only the
+    // result on stdout.
     warn(`waiting for job ${token}`)
     for (;;) {
       const { status, value } = await client.requestWithStatus(`/jobs/${token}`, { signal })

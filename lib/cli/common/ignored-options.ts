@@ -89,7 +89,8 @@ export function warnAboutIgnoredOptions(command: Command): void {
   const { config } = command.opts<{ config?: string }>()
   const ignored = new Set<string>()
   for (const rule of ignoreRulesByCommand[command.name()] ?? []) {
-    // Find the option that overrides this rule's options, skipping any that is itself ignored.
+    // Find the given option that causes `rule.options` to be ignored. An option that is itself ignored can't be the
+    // cause.
     const cause =
       'with' in rule ? rule.with.find((flag) => getOptionSource(command, flag) && !ignored.has(flag)) : undefined
     const when = cause === undefined ? describeCondition(command, rule) : `with ${cause}`
@@ -98,8 +99,8 @@ export function warnAboutIgnoredOptions(command: Command): void {
       const source = getOptionSource(command, flag)
       if (source === undefined || ignored.has(flag)) continue
       ignored.add(flag)
-      // Don't warn about an option from the environment, or about one from the config file that is overridden from
-      // outside the file. Many peers may share these settings, including peers that do use them.
+      // Only warn about an option from the command line, or from the config file if nothing outside that file overrides
+      // it. Environment variables and config files may be shared by many peers, some of which do use the option.
       const isInFile = source === config && (cause === undefined || getOptionSource(command, cause) === config)
       if (source !== 'cli' && !isInFile) continue
       const remedy = ignoredOptionHints[`${command.name()} ${flag}`] ?? ''

@@ -68,7 +68,7 @@ export function printFinishedJobs({ jobs, next, among }: FinishedJobsPage): void
   warn(`this list covers only the newest ${among} outcomes across all job names`)
 }
 
-/** Prints dead letters. Only the table goes to stdout, because scripts read the tokens from it. */
+/** Prints dead letters. Only the table goes to stdout, because scripts read the job IDs (tokens) from it. */
 export function printDeadLetters(letters: readonly JobRow[]): void {
   const now = Date.now()
   const rows = letters.map((job) => {

@@ -32,8 +32,8 @@ export interface Rollout {
 }
 
 /**
- * Creates the HTTP client for the `start` and `stop` commands. Idle requests time out after `--timeout`, plus
- * `--answer-timeout` if that is given explicitly. Uploads always get both, because an upload looks idle while a slow
+ * Creates the HTTP client for the `start` and `stop` commands. The idle timeout is `--timeout`, plus `--answer-timeout`
+ * if the user set it explicitly. For uploads, it is always the sum of both, because an upload looks idle while a slow
  * link drains the send buffer, and while the peer unpacks the archive.
  */
 export function createRolloutClient(address: PeerAddress, command: Command): PeerClient {

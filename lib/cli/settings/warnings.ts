@@ -50,8 +50,8 @@ function* findStringWarnings({ name, shape, isPath }: Setting, given: string): G
     const wanted = name === 'appEnv' ? 'the plain name of the variable' : 'the actual value'
     yield `contains a placeholder, which is not expanded; replace it with ${wanted}`
   }
-  // Skip the remaining checks for JSON and for seeds. Seeds may be comma-separated, and a cluster's first peer has an
-  // empty list.
+  // Skip the remaining checks for JSON values and for seeds. Seeds may be comma-separated, and the seed list of a
+  // cluster's first peer may be empty.
   if (shape === 'json' || name === 'seed') return
   if (text === '') yield 'has an empty value; fill it in, or remove it'
   if (isPath && homePathPattern.test(text)) yield 'starts with ~, which is not expanded; use an absolute path'

@@ -11,8 +11,8 @@ for (const key of Object.getOwnPropertySymbols(rootResource)) {
 }
 
 /**
- * Unused `AsyncResource`s with an empty context. They are created in batches, because entering the root resource's
- * scope costs as much as creating one.
+ * A pool of unused `AsyncResource`s with an empty context. They must be created inside the scope of `rootResource`.
+ * Entering that scope costs as much as creating a resource, so the pool is refilled in batches.
  */
 const resourcePool: AsyncResource[] = []
 const resourcePoolSize = 32

@@ -17,8 +17,8 @@ export class Semaphore {
   #holders = 0
   #weight = 0
   /**
-   * The waiters, as a two-stack queue in which the oldest is last in `#outbox`. Bounded by the number of concurrent
-   * callers.
+   * The waiting callers, as a queue made of two stacks. The oldest caller is at the end of `#dequeueStack`. The size is
+   * bounded by the number of concurrent callers.
    */
   #dequeueStack: Waiter[] = []
   readonly #enqueueStack: Waiter[] = []

@@ -43,7 +43,7 @@ export class StepSequence {
     this.#doneWaiting.resolve()
   }
 
-  /** Calls `cleanup` when the sequence stops waiting. */
+  /** Calls `cleanup` once all steps have finished or the sequence has been fast-forwarded. */
   onDoneWaiting(cleanup: () => void): void {
     if (this.#isDoneWaiting) cleanup()
     else this.#cleanups.push(cleanup)

@@ -40,8 +40,8 @@ export class TimeLimit {
       cancelTimer?.()
       cancelTimer = setLongTimeout(this.#clock, this.#deadline + extraMs - this.#clock.now(), () => {
         this.#deadlineChangeListeners.delete(reschedule)
-        // Make sure that the deadline reads as passed, because a timer can fire slightly before the clock reaches its
-        // due time.
+        // A timer can fire slightly early, so move the deadline back if necessary. Otherwise `run` could see a deadline
+        // that hasn't passed yet.
         this.#deadline = Math.min(this.#deadline, this.#clock.now() - extraMs)
         run()
       })

@@ -63,8 +63,9 @@ class ValuePreparer {
   #minEncodedBytes = 0
   #preparedCache: Map<object, CachedPart> | undefined
   /**
-   * Whether the traversal is inside the `toJSON` result of an Error or another built-in type. In that position, earlier
-   * releases encoded functions as undefined and any object as a plain object, so these are still accepted.
+   * Whether the traversal is inside the `toJSON` result of an Error or another built-in type. For compatibility with
+   * earlier releases, unsupported values aren't rejected there: functions are encoded as undefined, and any object as a
+   * plain object.
    */
   #isLenient = false
 
@@ -96,7 +97,9 @@ class ValuePreparer {
     }
   }
 
-  /** Prepares an object only once even if it occurs many times, so that the time doesn't grow with the encoded size. */
+  /**
+   * Prepares an object and caches the result, so that an object that is referenced many times is traversed only once.
+   */
   #prepareCached(value: object, depth: number): unknown {
     const known = this.#preparedCache?.get(value)
     if (known !== undefined && depth <= known.depth) {
@@ -149,8 +152,8 @@ class ValuePreparer {
   }
 
   #prepareError({ name, message, cause }: Error, depth: number): unknown {
-    // Replace a name such as `constructor`, because decoders look the name up in a plain object. Convert the message to
-    // a string, as decoders do.
+    // Decoders look up the error's name in a plain object, so replace a name that every object inherits, such as
+    // `constructor`, with `Error`. Convert the message to a string, as decoders do.
     const text = toSafeString(name)
     return Object.assign(Object.create(Error.prototype) as Error, {
       name: this.#prepareChild('name', text in Object.prototype ? 'Error' : text, depth + 2),
@@ -262,7 +265,10 @@ const typedArrays = [
   BigUint64Array,
 ]
 
-/** Whether a value of a built-in type has a `toJSON` that the encoder would call, which it does for subclasses. */
+/**
+ * Whether a value of a built-in type has a custom `toJSON` method that the encoder would call. The encoder calls it
+ * only for instances of subclasses.
+ */
 function hasCustomToJSON(value: object): value is { toJSON(): unknown } {
   const { toJSON, constructor } = value as { toJSON?: unknown; constructor: unknown }
   return typeof toJSON === 'function' && !builtInToJSONs.includes(toJSON) && !builtInClasses.includes(constructor)

@@ -146,7 +146,8 @@ function skipExtension(bytes: Uint8Array, at: number, size: number): number {
 }
 
 /**
- * Skips a one-byte extension. Some are complete values, and others tag the next value as a Set, Map, Error or RegExp.
+ * Skips a MessagePack extension with a one-byte payload. Some of these extensions are complete values. The others mark
+ * the next value as a Set, Map, Error or RegExp, in which case that value is skipped too.
  */
 function skipTag(bytes: Uint8Array, at: number, depth: number): number {
   switch (bytes[at]) {

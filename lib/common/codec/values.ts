@@ -65,8 +65,8 @@ export function encodeValue(value: unknown, maxBytes: number, headBytes = 0): Bo
 }
 
 /**
- * The longest string that {@link packString} accepts. Its content is written at `stringOffset`, after the reserved
- * bytes and its header.
+ * `maxFastStringLength` is the longest string that {@link packString} accepts. `stringOffset` is where the string's
+ * content starts in the scratch buffer, leaving space for the caller's header and the MessagePack header.
  */
 const maxFastStringLength = 4_096
 const stringOffset = maxReservedBytes + 3
@@ -177,7 +177,10 @@ function decodeUtf8(bytes: Uint8Array, start: number, end: number): string {
   return canUseUtf8Slice && utf8Slice ? utf8Slice.call(bytes, start, end) : toBufferView(bytes, start, end).toString()
 }
 
-/** Whether the decoder drops a leading U+FEFF. It stops doing so once any code has loaded its native addon. */
+/**
+ * Whether the MessagePack decoder strips a leading byte order mark (U+FEFF) from strings. The decoder stops doing so
+ * once any code in the process has loaded its native addon.
+ */
 function decoderStripsBom(): boolean {
   const text = '\ufeff'.repeat(30)
   return packr.unpack(Buffer.concat([Buffer.of(0xd9, 90), Buffer.from(text)])) !== text

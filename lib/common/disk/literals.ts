@@ -15,8 +15,8 @@ const escapePattern = /\\(?:u[\da-fA-F]{4}|x[\da-fA-F]{2}|\r\n|[^])/g
 /** Matches escape sequences that are almost certainly intended, even in a Windows path or a regular expression. */
 const unambiguousEscape = /^\\(?:[\\"'/\r\n\u2028\u2029]|u\w{4})/
 /**
- * Matches escape sequences such as `\n`, which may be intended in ordinary text, but in a Windows path such as `D:\new`
- * are a separator and the start of a name.
+ * Matches escape sequences whose meaning depends on the context. For example, `\n` is a newline in ordinary text, but
+ * in the Windows path `D:\new`, the backslash is a separator.
  */
 const ambiguousEscape = /^\\(?:[nrt]|x\w\w)/
 const windowsPathStart = /^(?:[A-Za-z]:|\.\.?)\\/

@@ -12,8 +12,8 @@ export function explainPermissionError(error: unknown, directory: string): Permi
   const { code, syscall, path } = Object(error) as NodeJS.ErrnoException
   const uid = process.geteuid?.()
   if ((code !== 'EACCES' && code !== 'EPERM') || path === undefined || uid === undefined) return undefined
-  // Renaming or removing a file needs write access to its directory, so inspect that for `EACCES`. In a sticky
-  // directory such as /tmp, the file's owner matters instead, and the code is `EPERM`.
+  // Renaming or removing a file requires write access to its parent directory, so inspect the parent if the error is
+  // `EACCES`. In a sticky directory such as /tmp, the file's owner matters instead, and the error is `EPERM`.
   const needsParent = code === 'EACCES' && (syscall === 'rename' || syscall === 'unlink')
   const found = statNearestExisting(needsParent ? dirname(path) : path)
   if (found === undefined) return undefined

@@ -11,8 +11,8 @@ import { type Report, reportToAllPeers } from '../warnings.js'
 import { trimAndUnquote } from './text-files.js'
 
 /**
- * Matches a path that contains its quotes, even after the application has appended to it or resolved it. A single `'`
- * is treated as an apostrophe.
+ * Matches a path that accidentally includes its surrounding quotes, such as `"/data"`, even after the application has
+ * appended to it or resolved it. An unpaired `'` is treated as an apostrophe.
  */
 const quotedPathPattern = /^"|^'.*'(?:$|[\\/])|[\\/](["']).*\1$/s
 

@@ -1,6 +1,6 @@
 /**
- * Explains why a directory can't be created or written. On a read-only disk, Node.js reports ENOENT for a recursive
- * `mkdir`.
+ * Explains why a directory can't be created or written to. `ENOENT` from `mkdir` is treated as a read-only disk,
+ * because Node.js reports that code when a recursive `mkdir` fails on such a disk.
  */
 export function explainWriteError(error: unknown): string {
   const { code, syscall } = error as NodeJS.ErrnoException

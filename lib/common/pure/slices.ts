@@ -38,8 +38,8 @@ export class Slices {
   }
 
   /**
-   * Adds a task, and starts it immediately if no other task is waiting. A plain function is a single step, and if it
-   * has to wait, the next slice's budget grows by one step.
+   * Adds a task, and starts it immediately if no other task is waiting. A plain function is treated as a task with one
+   * step. If that function has to be queued, the next time slice is extended by one step.
    */
   add(work: Steps | (() => void), subject?: string): void {
     if (typeof work === 'function') this.extendNextSlice(1)
@@ -57,8 +57,8 @@ export class Slices {
   }
 
   /**
-   * Adds steps to the next slice's budget if tasks are pending. Call it when input creates more work, so that work
-   * can't pile up.
+   * Extends the next time slice by `steps`, if any tasks are pending. Call it when input creates more work, so that the
+   * task queue can't grow faster than it is processed.
    */
   extendNextSlice(steps: number): void {
     if (!this.isIdle) this.#extraSteps += steps
@@ -102,25 +102,26 @@ export class Slices {
   }
 }
 
-/** Processing a key costs one additional step of a time slice per this many bytes. */
+/** The cost of a long key in a time slice. Each multiple of this many bytes adds one step. */
 export const keyBytesPerStep = 256
 let totalStepCost = 0
 
-/** Counts the current step as `steps` additional steps, so that expensive work uses up its time slice sooner. */
+/** Adds `steps` to the cost of the current step, so that expensive work uses up its time slice sooner. */
 export function addStepCost(steps: number): void {
   totalStepCost += steps
 }
 
 /**
- * Charges extra steps for reading or writing a long key, so that a time slice with many of them doesn't block the event
- * loop.
+ * Adds the cost of reading or writing a long key to the current step, so that a time slice with many long keys doesn't
+ * block the event loop.
  */
 export function addKeyCost(bytes: number): void {
   if (bytes >= keyBytesPerStep) addStepCost(Math.floor(bytes / keyBytesPerStep))
 }
 
 /**
- * Returns the total passed to {@link chargeSteps} in this process. Only the difference between two calls is meaningful.
+ * Returns the sum of all costs passed to {@link addStepCost} in this process. Only the difference between two calls is
+ * meaningful.
  */
 export function getTotalStepCost(): number {
   return totalStepCost
@@ -132,7 +133,8 @@ export function runToCompletion(steps: Steps): void {
 }
 
 /**
- * Whether a scan should yield after this row. Reading a row costs far less than changing it, so a step covers 16 rows.
+ * Whether a time-sliced scan should yield after this row. It yields every 16 rows, because reading a row is much
+ * cheaper than a typical step, such as changing a row.
  */
 export function shouldYieldAfterRow(row: number): boolean {
   return row % 16 === 15

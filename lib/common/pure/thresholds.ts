@@ -5,17 +5,18 @@
  */
 export const thresholds = {
   /**
-   * The number of entries that are expired, removed or reported as removed per event loop iteration. See `slices.ts`.
+   * The number of steps in one time slice, which limits how many entries are expired, removed or reported as removed
+   * per event loop iteration. See `slices.ts`.
    */
   sliceSteps: 1_000,
 
   // ---- Tables
 
-  /** Columns are stored in pages of `2 ** pageBits` cells. See `columns.ts`. */
+  /** The columnar arrays in `columns.ts` are allocated in pages of `2 ** pageBits` elements. */
   pageBits: 16,
   /** Minimum number of overwritten entries before a log is compacted. */
   minReplacedEntries: 64,
-  /** Minimum amount of deleted memory before a key index is compacted. */
+  /** A key index is compacted only if its deleted entries occupy more than this many bytes. */
   minDeletedBytes: 1_024,
   /**
    * Rehashing and log compaction are incremental, and each write advances them by this many rows. With fewer than 8, a
@@ -28,37 +29,43 @@ export const thresholds = {
   maxBlockEvents: 512,
   maxBlockBytes: 64 << 10,
   /**
-   * Events in a message of at least this size reference the message's memory, instead of having their values copied.
+   * Minimum size of a received message for zero-copy storage. The log then keeps the message's buffer instead of
+   * copying the event values out of it.
    */
   minSharedBytes: 16 << 10,
 
   // ---- Scratch memory and caches
 
-  /** The largest buffer that a binary message writer keeps for reuse. A larger one is released by `lend`. */
+  /**
+   * Maximum buffer size that a binary message writer keeps for reuse. A larger buffer is replaced when the writer's
+   * `lend` method returns the message.
+   */
   maxReusedBufferBytes: 64 << 10,
   /** The value encoder's buffer is released after use if it has grown beyond this size. */
   maxScratchBytes: 1 << 20,
-  /** Maximum number of member identities in the cache that all peers in a process share. */
+  /** Maximum number of entries in the process-wide cache of member `Identity` objects. */
   maxIdentities: 1 << 15,
 
   // ---- Sending
 
   /**
-   * The size of a broadcast or transfer message on a connection. Frames of this size aren't split, so batches stay in
+   * The target size of one message over TCP, for broadcasts (`broadcastBatchBytes`) and for bulk transfers
+   * (`transferBatchBytes`). Both are small enough that a frame isn't split into chunks, so the messages arrive in
    * order.
    */
   broadcastBatchBytes: 60 << 10,
   transferBatchBytes: 16 << 10,
   /**
-   * Maximum number of bytes that a bulk transfer first sends from each log that the receiver doesn't know yet, before
-   * it moves on to the other logs.
+   * A bulk transfer starts by sending a short prefix of every log that is new to the receiver. This is the size limit
+   * for each prefix.
    */
   initialLogBytes: 512,
   /** Maximum number of concurrent bulk transfers. Any other peers that request one retry later. */
   maxTransfers: 32,
   /**
-   * The backlog at which a connection is considered congested, so that less urgent messages wait or take another route.
-   * Transfers pause at half of it, so the transport's high- and low-water marks are derived from it.
+   * The number of unsent bytes at which a connection is considered congested, so that less urgent messages wait or take
+   * another route. Bulk transfers pause at half this value, so the transport's high- and low-water marks are derived
+   * from it.
    */
   highWaterMarkBytes: 256 << 10,
   /** With up to this many live peers, a writer sends its datagrams directly to each of them. */
@@ -70,14 +77,20 @@ export const thresholds = {
 
   // ---- Repair and membership
 
-  /** Maximum number and total size of the sections that are buffered until earlier entries arrive. */
+  /**
+   * Limits on the number and total size of out-of-order sections, which are buffered until the earlier log entries
+   * arrive.
+   */
   maxParkedSections: 256,
   maxParkedBytes: 1 << 20,
   /** Maximum number of recently changed members that the member list remembers. */
   maxRecentChanges: 256,
-  /** Maximum number of recently changed logs listed in a heartbeat, which lets a peer notice updates that it missed. */
+  /**
+   * A heartbeat lists recently changed logs, so that its receiver can detect missed updates. This is the maximum length
+   * of that list.
+   */
   maxHeartbeatLogs: 8,
-  /** Maximum number of recent values of this peer's state summary to remember. */
+  /** The length of the history of state summaries. A summary is a hash of the log versions that this peer has. */
   maxSummaries: 64,
   /** Maximum number of anti-entropy exchanges in progress, and of detected gaps waiting to be repaired. */
   maxExchanges: 256,
@@ -88,11 +101,14 @@ export const thresholds = {
   maxUnknownPeers: 16,
   /** Maximum number of dead members to contact in one check. */
   maxDeadProbes: 16,
-  /** Maximum number of forgotten incarnations to track, so that late messages can't bring them back. */
+  /**
+   * Maximum number of forgotten peer incarnations that are still tracked, so that a delayed message can't add them to
+   * the member list again.
+   */
   maxForgottenMembers: 4_096,
   /**
-   * Maximum number of entries per log that are tracked as skipped for exceeding a local size limit. Beyond it, later
-   * entries aren't relayed.
+   * Maximum number of oversized entries that are tracked per log. These entries are skipped because they exceed a local
+   * size limit. Once this maximum is exceeded, later entries of that log aren't relayed.
    */
   maxOmissions: 4_096,
   /** Maximum number of peers that are queried concurrently by a peer that is leaving or has resumed after a suspend. */
@@ -102,7 +118,7 @@ export const thresholds = {
 
   /** Maximum number of keys that a table stores in its compact form. See `SmallTableKeys`. */
   maxSmallTableKeys: 32,
-  /** Minimum number of unused rows before the row pool that small tables share is rebuilt. */
+  /** Small tables share a pool of rows. The pool is rebuilt only if at least this many of its rows are unused. */
   minAbandonedRows: 1_024,
   /** Maximum number of counter shares that are summed on each read. A counter with more shares caches its total. */
   maxSummedShares: 4,
@@ -131,9 +147,12 @@ export const thresholds = {
   persistFrameBytes: 32 << 10,
   /** Approximately how much of a file is read or written per event loop iteration. */
   persistChunkBytes: 128 << 10,
-  /** A file is compacted when it is this many bytes larger than twice the size of its snapshot. */
+  /** A data file is compacted once its size exceeds twice the size of its snapshot plus this many bytes. */
   persistSlackBytes: 1 << 20,
-  /** If fewer keys than this have changed, they are always appended instead of being saved as a new snapshot. */
+  /**
+   * Minimum number of unsaved keys before a new snapshot is considered. Fewer changes are always appended to the
+   * current file.
+   */
   minUnsavedKeys: 16_384,
 
   // ---- Calls
@@ -144,7 +163,10 @@ export const thresholds = {
   minSerialSlots: 16,
   /** Maximum number of call serial numbers listed in one message. */
   maxListedSerials: 8_192,
-  /** Minimum and maximum size of the window for unacknowledged bytes of large values sent to one peer. */
+  /**
+   * The minimum and maximum size of the send window for large values. The window limits how many bytes sent to one peer
+   * may be unacknowledged.
+   */
   minWindowBytes: 256 << 10,
   maxWindowBytes: 1 << 20,
   /** Maximum number of bytes of a large value that are reassembled per event loop iteration. */

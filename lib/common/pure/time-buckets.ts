@@ -23,9 +23,9 @@ class Bucket implements TimeBucketItem {
  * Orders items approximately by time. Items with similar times share a bucket, and a heap orders the buckets, so
  * 100,000 items with the same TTL need only one heap operation per bucket.
  *
- * A bucket is an intrusive linked list rather than a `Set`, which would be more expensive. Under churn, a `Set`
- * replaces its internal hash tables, and each old table delays the garbage collection of the next table and of all the
- * items that it held.
+ * Each bucket is an intrusive linked list, because a `Set` would put more pressure on the garbage collector. Frequent
+ * additions and removals make a `Set` replace its internal hash table. Each discarded table then delays the collection
+ * of its successor and of all the items that it held.
  */
 export class TimeBuckets<T extends TimeBucketItem> {
   readonly #widthMs: number
@@ -86,7 +86,7 @@ export class TimeBuckets<T extends TimeBucketItem> {
     descend(0)
   }
 
-  /** Verifies the invariants, and returns the number of items. See `CheckedTable`. */
+  /** Verifies the invariants, and returns the number of items. See `SelfChecking`. */
   check(): number {
     let held = 0
     for (const [at, bucket] of this.#heap.entries()) {

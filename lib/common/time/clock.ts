@@ -32,8 +32,8 @@ export interface Clock {
 }
 
 /**
- * The simulated process that a peer runs in. Other resources of that process, such as files, use it to follow the
- * simulation.
+ * The simulated process that a peer runs in. It gives components outside the protocol, such as file storage, access to
+ * the simulated time, crashes and disk.
  *
  * @internal
  */
@@ -61,7 +61,10 @@ export function setLongTimeout(clock: Pick<Clock, 'after'>, ms: number, run: () 
   return () => cancel()
 }
 
-/** If a custom clock hasn't advanced for this long, it is assumed to be driven by a test that is now waiting. */
+/**
+ * If a custom clock hasn't advanced for this long, it is assumed to be a manual test clock that won't advance until the
+ * awaited promise resolves.
+ */
 const frozenClockTimeoutMs = 250
 
 /**
@@ -144,7 +147,8 @@ export class SuspendAwareTime {
   #suspendedMs = 0
   #nextWallCheckAt = 0
   /**
-   * The offsets of the wall clock and the time since boot from the monotonic clock, as of the last possible suspend.
+   * How far the wall clock (`#wallOffsetMs`) and the time since boot (`#bootOffsetMs`) are ahead of the monotonic
+   * clock. Both are measured again after each possible suspend.
    */
   #wallOffsetMs: number
   #bootOffsetMs: number

@@ -8,8 +8,8 @@ const tickMs = 500
  */
 const stallThresholdMs = 1_750
 /**
- * After a stall, senders wait for `recoveryTicks` timers of `recoveryTickMs` each. Counting timers rather than time
- * guarantees that the process has read its input in between.
+ * After a stall, senders wait for `recoveryTicks` consecutive timers of `recoveryTickMs` each. Unlike a single longer
+ * delay, several timers guarantee that the event loop has read pending input in the meantime.
  */
 const recoveryTicks = 10
 const recoveryTickMs = 10

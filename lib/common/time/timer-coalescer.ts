@@ -14,8 +14,9 @@ interface CoalescedTimer {
 }
 
 /**
- * Runs periodic checks when the peer is awake anyway, so that they don't wake an idle process. A real timer is set only
- * if no {@link TimerCoalescer.notifyAwake} call is expected in time, because even a cancelled timer wakes Node.js.
+ * Coalesces periodic checks with the peer's other wake-ups, so that the checks don't wake an idle process. A real timer
+ * is set only if no {@link TimerCoalescer.notifyAwake} call is expected before the check is due, because even a
+ * cancelled timer wakes Node.js.
  */
 export class TimerCoalescer {
   readonly clock: Clock
@@ -24,7 +25,7 @@ export class TimerCoalescer {
   readonly #timers = new Set<CoalescedTimer>()
   /** No timer is due before this time. */
   #earliestAt = Infinity
-  /** The time by which `notifyAwake` must be called, because some callbacks have no real timer. */
+  /** The deadline for the next `notifyAwake` call. Callbacks that have no real timer would run late after this time. */
   #wakeUpDeadline = Infinity
   /** The latest time at which `notifyAwake` is expected to be called again. */
   #nextWakeAt = Infinity
@@ -67,7 +68,9 @@ export class TimerCoalescer {
     this.lastAwakeAt = now
   }
 
-  /** Stops expecting another wake-up, and sets real timers for all pending callbacks. */
+  /**
+   * Stops coalescing because `notifyAwake` will no longer be called, and sets real timers for all pending callbacks.
+   */
   stop(): void {
     this.#nextWakeAt = Infinity
     for (const timer of this.#timers) this.#schedule(timer, this.clock.now())

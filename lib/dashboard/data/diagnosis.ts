@@ -17,8 +17,8 @@ interface PageDiagnosis extends Diagnosis {
 /** Peers that fail within this window may have a common cause. */
 const failureWindowMs = 10_000
 /**
- * Peers that failed at about the same time are only reported as a group if there are at least `minGroupSize` of them,
- * and they make up at least `minGroupFraction` of the cluster.
+ * Peers that failed at about the same time are only reported as a group if there are at least `minFailureGroupSize` of
+ * them, and they make up at least `minFailureGroupFraction` of the cluster.
  */
 const minFailureGroupSize = 3
 const minFailureGroupFraction = 0.1

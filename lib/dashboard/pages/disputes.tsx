@@ -17,7 +17,7 @@ interface Dispute {
 }
 
 const maxDisputes = 40
-/** Maximum number of peer names shown per verdict. */
+/** Maximum number of reporting peers listed for each reported state (suspect, dead or alive). */
 const maxListedPeers = 3
 
 const stateSeverity = { alive: 0, left: 0, suspect: 1, dead: 2 } as const
@@ -82,7 +82,7 @@ const reportedStateLabels = {
   alive: 'refuted the suspicion',
 } as const
 
-/** Shows the peers that reported the same verdict, and when the latest of them did so. */
+/** Lists the peers that reported the same state (`verdict`) for a peer, and the time of the latest report. */
 function ReportedStateLine({
   verdict,
   updates,

@@ -16,7 +16,10 @@ export interface EventsQuery {
 /** How long to wait after the last keystroke before applying the filter. */
 const debounceMs = 150
 
-/** Returns the label for an activity kind. `rumour` is shown as "suspicion", and other kinds are shown by name. */
+/**
+ * Returns the display label for an activity kind. This is the kind's name, except that the protocol's `rumour` kind is
+ * shown as "suspicion".
+ */
 const kindLabel = (kind: ActivityKind): string => (kind === 'rumour' ? 'suspicion' : kind)
 
 const columns: readonly Column<ActivityEntry>[] = [

@@ -9,7 +9,7 @@ import { Text } from '../components/text.js'
 /** Maximum length of a job's input or result in the details panel, in characters. */
 const maxValueLength = 20_000
 
-/** A search form that opens a job by its token. */
+/** A search form that opens a job by its ID (token). */
 export function JobSearch() {
   const submit = (event: SubmitEvent): void => {
     event.preventDefault()

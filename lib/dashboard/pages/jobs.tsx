@@ -113,8 +113,8 @@ function PagedJobList({ row, state }: { readonly row: QueueRow; readonly state: 
   if (problem?.startsWith('ERR_OPTION') === true) {
     return state === 'dead' ? <NewestDeadLetters row={row} /> : <p>This queue engine cannot list {state} jobs.</p>
   }
-  // Offer no next page if all delayed jobs are already shown. To fetch that empty page, an embedded queue would scan
-  // the delayed jobs of every other name.
+  // Hide the link to the next page if all delayed jobs are already shown. That page would be empty, and to fetch it, an
+  // embedded queue would scan the delayed jobs of every other job name.
   const next =
     state === 'delayed' && cursors.length === 0 && page?.jobs.length === row.delayed && page.jobs.length < pageSize
       ? undefined

@@ -10,8 +10,8 @@ import { type Placement, shardCount, shardOf } from '../placement.js'
 import { RequestKind, type EntityRequest, getServiceNames } from '../wire.js'
 
 /**
- * The timeout for asking a host who owns a shard. After it, the lookup is retried on whichever host the shard is then
- * assigned to.
+ * The timeout for a request that looks up a shard's owner. After a timeout, the lookup is retried on the shard's
+ * currently assigned host.
  */
 const locateTimeoutMs = 2_000
 
@@ -23,7 +23,7 @@ export function getRouteIndex(key: string, isNested = false): number {
   return shardOf(key) + (isNested ? shardCount : 0)
 }
 
-/** The peer that has confirmed that it owns a shard, and its ownership token. */
+/** The route to a shard: its confirmed owner, and that owner's fencing token. */
 export interface Route {
   readonly peer: string
   readonly token: number

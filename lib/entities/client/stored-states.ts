@@ -45,8 +45,8 @@ async function listFromOneHost(deps: EntityClientDeps, request: EntityRequest): 
 }
 
 /**
- * Collects keys from all hosts, asking each of them twice. A single round could miss a shard that is moving, if its new
- * host responds before the move and its old host responds after it.
+ * Collects keys from all hosts, querying each host twice. A single pass could miss a shard that is moving, if its new
+ * host responds before the move and its old host responds after the move.
  */
 async function listFromAllHosts(deps: EntityClientDeps, request: EntityRequest): Promise<string[] | undefined> {
   const askAll = () => Promise.all(deps.placement.servers.map(({ peer }) => requestKeys(deps, peer, request)))

@@ -49,8 +49,8 @@ export interface ShardContext {
   /** Whether the shard is being released or was lost, in which case each entity closes after its current call. */
   readonly isClosing: boolean
   /**
-   * Whether `KeepOpenManager` must rescan this shard, comparing its open entities with the stored list of entities that
-   * have `keepOpen()` in effect.
+   * Whether `KeepOpenManager` must rescan this shard. A scan compares the shard's open entities with the stored list of
+   * entities that have `keepOpen()` in effect.
    */
   needsKeepOpenScan: boolean
   publish(key: string, event: Uint8Array): void

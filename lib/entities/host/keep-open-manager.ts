@@ -133,8 +133,8 @@ export class KeepOpenManager {
       if (!isInUse) await Promise.race([loaded, opened])
       return [opened]
     })
-    // Scan the shard again if the entity didn't end up being kept open. The scan retries a failed open, or removes the
-    // shard's keep-open marker if it has no such entities left.
+    // Scan the shard again if the entity failed to open or no longer has `keepOpen()` in effect. The scan retries the
+    // open, or removes the shard's keep-open marker if no such entities are left.
     if ((await outcome) !== noResult || shard.instances.get(key)?.isKept !== true) shard.needsKeepOpenScan = true
   }
 

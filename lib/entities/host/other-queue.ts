@@ -2,7 +2,7 @@ import type { Report } from '../../common/warnings.js'
 import { type HostAdvertisement, noQueueStoreId, type Placement, standbyMarker } from '../placement.js'
 
 /**
- * Creates the warning for a host that has seen hosts with a different queue. Startup order decides which hosts serve
+ * Creates the warning that hosts of the same entity type use different queues. Startup order decides which hosts serve
  * the entities, so the warning doesn't claim that either queue is the right one.
  */
 export function createOtherQueueWarning(

@@ -18,11 +18,13 @@ import { type Outcome, outcomeSize } from './replies.js'
 const readsBeforeCaching = 3
 const maxEventBytes = 8 << 20
 /**
- * Results and events are held back until the state is stored. This limits their total size per write, in bytes. Above
- * it, the next call doesn't start until a write has finished.
+ * The maximum total size of the results and events that wait for one state write, in bytes. Above this limit, the next
+ * call doesn't start until a write has finished.
  */
 const maxCommitBytes = 4 << 20
-/** The estimated memory overhead of a call whose result is held back for a write, excluding the result itself. */
+/**
+ * The estimated memory overhead of a call that is waiting for the state to be stored, excluding the size of its result.
+ */
 const callOverheadBytes = 1_024
 
 const outOfContextAdvice =
@@ -106,7 +108,10 @@ export class EntityState {
     return (this.#nextCommit ?? this.#currentCommit)?.done.promise
   }
 
-  /** Set while too many bytes are waiting for a write. Resolves once there may be room for another invocation. */
+  /**
+   * A promise that applies backpressure while too many bytes are waiting for a write, and otherwise undefined. It
+   * resolves once another invocation may be able to start.
+   */
   get backpressure(): Promise<unknown> | undefined {
     return ((this.#nextCommit ?? this.#currentCommit)?.bytes ?? 0) < maxCommitBytes
       ? undefined
@@ -220,8 +225,8 @@ export class EntityState {
   }
 
   /**
-   * Returns the outcome of an invocation that has just finished, once the current state has been stored. If the write
-   * fails, returns that failure instead.
+   * Delays an invocation's outcome until the current state has been stored. If the write fails, returns the write's
+   * failure instead of the outcome.
    */
   whenStored(outcome: Outcome): Outcome | Promise<Outcome> {
     const commit = this.#nextCommit ?? this.#currentCommit
@@ -284,8 +289,8 @@ export class EntityState {
   }
 
   /**
-   * Whether `value` equals the current state. It is compared with a re-encoded copy instead of the stored bytes,
-   * because decoding and encoding again may not reproduce those bytes.
+   * Whether `value` equals the current state. The comparison uses a re-encoded copy of the state instead of the stored
+   * bytes, because a round trip through the codec may not reproduce those bytes.
    */
   #isUnchanged(value: unknown): boolean {
     if (this.#equalsCached(value)) return true

@@ -43,12 +43,13 @@ export class EngineOwnership implements Ownership {
   readonly #revision: number
   #isEnded = false
   /**
-   * Keys whose last write has an unknown outcome and may still arrive. There is at most one entry per key in the shard.
+   * The keys whose last write has an unknown outcome, so it may still reach the engine. There is at most one entry per
+   * key in the shard.
    */
   readonly #uncertainKeys = new Set<string>()
   /**
-   * The write of the marker that says that this shard has `keepOpen()` entities. All keys that are added before the
-   * next `keptKeys` call share this one write.
+   * The latest write of this shard's keep-open marker, which flags it as having entities with `keepOpen()` in effect.
+   * One write covers all the keys that are added until the next `listKeepOpenKeys` call.
    */
   #shardMarkerWrite: Promise<void> | undefined
 
@@ -107,8 +108,9 @@ export class EngineOwnership implements Ownership {
   }
 
   /**
-   * Lists the keys that have `keepOpen()` in effect. If there are none, removes the marker that says that the shard has
-   * such keys. A key that is added concurrently rewrites that marker, which makes the removal fail.
+   * Lists the keys that have `keepOpen()` in effect. If there are none, also removes the shard's keep-open marker,
+   * which flags it as having such keys. Adding a key rewrites the marker, so a concurrent removal fails with a revision
+   * conflict.
    */
   async listKeepOpenKeys(): Promise<string[]> {
     const { values, groups } = this.#deps
@@ -153,8 +155,8 @@ export class EngineOwnership implements Ownership {
   }
 
   /**
-   * Writes or removes a state, after waiting until the total size of the writes in flight is within its limit. If the
-   * lease has ended by then, the write is dropped, because it would only delay later writes.
+   * Writes or removes an entity's state. It first waits for capacity, because the total size of the writes in flight is
+   * limited. If the lease has ended by then, the write is dropped, because it would only delay later writes.
    */
   async #write(key: string, expected: number, state: StoredState | undefined): Promise<number | undefined> {
     const { values, groups, writes } = this.#deps
@@ -182,8 +184,8 @@ export class EngineOwnership implements Ownership {
     const placeholder = encodeState({ token: this.token, state: undefined })
     let revision = await values.replace(groups.states, key, 0, placeholder)
     if (revision === undefined) {
-      // The key has a value after all. It may be a placeholder that was written the last time the entity was open and
-      // that arrived late, in which case it can be replaced.
+      // The key already has a value. It can be replaced if it is only a placeholder, such as a delayed write from the
+      // last time that the entity was open.
       const found = await values.get(groups.states, key)
       const value = found && decodeState(found.bytes)
       if (value !== undefined && (value.state !== undefined || value.token > this.token)) return undefined

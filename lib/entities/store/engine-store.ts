@@ -137,8 +137,8 @@ export class EngineEntityStore implements EntityStore {
   }
 
   /**
-   * Claims a shard, and retries until the outcome is known. If the write succeeded without this host noticing, no host
-   * would serve the shard for as long as this lease lasts.
+   * Claims a shard, and retries until it is known whether the claim was stored. If a claim were stored without this
+   * host noticing, no host would serve the shard until this host's lease ended.
    */
   async #acquireShard(lease: HostLease, shard: number, expected: number, token: number): Promise<void> {
     const { clock, values, groups, events, onError } = this.#deps

@@ -15,8 +15,8 @@ const requestTimeoutMs = 5_000
 /** How long a new host waits before it creates any shard, so that hosts that start together can discover each other. */
 const discoveryDelayMs = 100
 /**
- * A host can't discover others while its event loop is blocked, so before creating a shard, it also waits for this many
- * timer ticks, `iterationIntervalMs` apart.
+ * The number of timer ticks, `iterationIntervalMs` apart, that a new host also waits for before it creates a shard.
+ * Elapsed time alone isn't enough, because a host can't discover others while its event loop is blocked.
  */
 const discoveryIterations = 4
 const iterationIntervalMs = 4
@@ -28,8 +28,8 @@ const newHostTimeoutMs = 500
 /** A shard's state is sent in parts of about this size. */
 const maxPartBytes = 256 << 10
 /**
- * The maximum size of the state in transit to one peer, in bytes. It equals the largest send window for large call
- * inputs, so any more would only be queued.
+ * The maximum size of the state in transit to one peer, in bytes. It equals the maximum send window for large call
+ * inputs, so any additional bytes would only be queued.
  */
 const maxSendingBytes = 1 << 20
 
@@ -154,7 +154,8 @@ export class MemoryEntityStore implements EntityStore {
   }
 
   /**
-   * Handles {@link RequestKind.isFree}: returns whether this host agrees that `requester` may create the shard empty.
+   * Handles {@link RequestKind.isFree}. Returns whether this host agrees that `requester` may create the shard with no
+   * state.
    */
   isFree(shard: number, requester: string, view: number): boolean {
     return (

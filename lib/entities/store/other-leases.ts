@@ -13,7 +13,7 @@ interface ObservedLease {
   readonly revision: number
   /** When this revision was first read, on this host's monotonic clock. */
   readonly seenAt: number
-  /** Whether the holder's port has refused a connection since this revision was read. */
+  /** Whether a connection to the lease holder has been refused since this revision was read. */
   isRefused: boolean
   dialledAt: number
 }
@@ -39,8 +39,9 @@ export class LeaseMonitor {
   /** The lease checks in flight, by lease ID. Concurrent claims for shards with the same lease share one check. */
   readonly #pendingChecks = new Map<string, Promise<string | undefined>>()
   /**
-   * The hosts whose lease was revoked because their port refused a connection. If such a host acquires a new lease, it
-   * is still running and a firewall must have refused the connection, so that isn't trusted as proof again.
+   * The hosts whose lease was revoked after a refused connection. If such a host acquires a new lease, it is still
+   * running, so a firewall must have refused the connection. A refused connection therefore never revokes the same
+   * host's lease twice.
    */
   readonly #revokedHosts = new Set<string>()
 
@@ -54,9 +55,10 @@ export class LeaseMonitor {
   }
 
   /**
-   * Resolves to the name of the peer that holds a lease, or undefined if the lease has ended permanently. If the lease
-   * may have been copied along with the queue, so that its holder may belong to another cluster, resolves to this
-   * peer's own name. Callers then keep retrying here until the lease expires.
+   * Resolves to the name of the peer that holds a lease, or to undefined if the lease has ended permanently.
+   *
+   * If the queue may be a copy, the lease's holder may belong to another cluster. In that case, resolves to this peer's
+   * own name, so that callers keep retrying on this peer until the lease expires.
    */
   findLeaseHolder(id: string): Promise<string | undefined> {
     const { values, group } = this.#deps
@@ -111,9 +113,9 @@ export class LeaseMonitor {
   }
 
   /**
-   * Whether this peer may connect to a lease holder. If the queue is a copy, the holder may still be serving the
-   * original, and connecting would merge the two clusters. A copied directory can be detected by its `place`. A copied
-   * database can't, so with a database server, the holder must already be a known peer.
+   * Whether this peer may connect to a lease holder. If the queue is a copy, the holder may still be using the
+   * original, and connecting would merge the two clusters. A copy of a queue directory is detectable, because it has a
+   * different `place`. A copy of a database isn't, so with a database server, the holder must already be a known peer.
    */
   #mayConnect({ peer, place }: LeaseValue): boolean {
     const { router, own } = this.#deps
@@ -133,15 +135,15 @@ export class LeaseMonitor {
   }
 
   /**
-   * Whether the holder's port is known to be closed. Tries to connect to the holder if a refused connection would prove
-   * that.
+   * Whether the lease holder's TCP port is known to be closed. Also starts a connection attempt, if a refused
+   * connection would prove that the holder has exited.
    */
   #isProcessGone(observed: ObservedLease, now: number): boolean {
     const { router, own } = this.#deps
     const { peer, host, waitsForLease, site, incarnation } = observed.lease
     if (waitsForLease || own.waitsForLease || host === own.host || this.#revokedHosts.has(host)) return false
-    // If the name and listener ID are the same, this process is now listening on the holder's socket, so the holder
-    // must have exited.
+    // If the lease has this peer's name and listener ID, this process is now listening on the lease holder's address,
+    // so the holder must have exited.
     if (peer === own.peer) return site === own.site
     if (router.registry.isAlive(peer) || !this.#mayConnect(observed.lease)) return false
     // A refused connection proves that the holder is gone only if it went to the holder's own socket. So the holder

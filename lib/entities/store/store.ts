@@ -44,12 +44,12 @@ export interface Ownership {
   save(key: string, before: LoadedState, state: StoredState | undefined): number | Promise<number | undefined>
   /**
    * Resolves to the keys of the entities that have `keepOpen()` in effect, possibly including some that no longer do.
-   * If there are none, the shard is removed from {@link EntityStore.keptShards}.
+   * If there are none, the shard is removed from {@link EntityStore.listKeepOpenShards}.
    */
   listKeepOpenKeys(): Promise<string[]>
   /**
-   * Removes a key from {@link Ownership.keptKeys}. Call this only from an invocation that has exclusive access to the
-   * entity, and only if `keepOpen()` isn't in effect for it.
+   * Removes a key from the stored list of entities that have `keepOpen()` in effect. Call this only from an invocation
+   * that has exclusive access to the entity, and only if the entity no longer has that setting.
    */
   removeKeepOpenKey(key: string): Promise<void>
   /** Gives up ownership of the shard after its entities have closed. Never rejects. */
@@ -60,8 +60,8 @@ export interface EntityStore {
   /** Starts the store, which then reports {@link StoreEvents}. */
   start(): void
   /**
-   * Makes one attempt to claim a shard, and reports success through {@link StoreEvents.acquired}. Resolves to the name
-   * of another peer that owns the shard, if one is known. Never rejects.
+   * Makes one attempt to claim a shard, and reports success through {@link StoreEvents.onShardAcquired}. Resolves to
+   * the name of another peer that owns the shard, if one is known. Never rejects.
    */
   claim(shard: number): Promise<string | undefined>
   /** Resolves to the shards that have keep-open entities, possibly including shards that no longer have any. */
@@ -78,8 +78,8 @@ export interface EntityStore {
 /** The events that a store reports to its host. */
 export interface StoreEvents {
   /**
-   * Called once shards can be claimed. Two hosts share the same state if they have the same queue `identity`, unless
-   * both know their database ID (`place`) and the IDs differ.
+   * Called once this host can claim shards. `identity` identifies the queue, and `place` is its database ID, if known.
+   * Hosts with the same `identity` share their state, unless they report different database IDs.
    */
   onReady(identity: string, place: string): void
   /** Called when this host has lost all its shards. Resolves once their entities have closed. */

@@ -3,7 +3,7 @@ import type { Clock } from '../../common/time/clock.js'
 import { type EngineValues, isLeaseGroup } from '../../queue/engine.js'
 
 /**
- * Wraps an engine's key-value storage so that calls reject if the engine hasn't responded to the oldest call within
+ * Adds a timeout to an engine's key-value storage. Pending calls are rejected if the oldest one gets no response within
  * `ms`. Like any rejected call, they may still take effect.
  *
  * Time spent waiting behind earlier calls isn't counted. Otherwise, a slow engine would receive retries of calls that

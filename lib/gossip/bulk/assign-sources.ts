@@ -5,7 +5,7 @@ import { maxListedLogs, type PullReassembler } from '../wire/pull.js'
 import type { PullWindow } from './window.js'
 
 /**
- * A pull may request one log for every this many bytes of its window (the requested response size), which keeps the
+ * Limits how many logs one pull can request: one per this many bytes of the requested response size. This keeps the
  * request small compared with the response.
  */
 const windowBytesPerLog = 256
@@ -21,8 +21,8 @@ export interface PullSource {
   readonly window: PullWindow
   readonly reassembler: PullReassembler
   /**
-   * The log that the partly received batch in `reassembler` belongs to, and the local version of that log before the
-   * batch.
+   * Identifies the partly received batch in `reassembler`: the log that it belongs to, and that log's local version
+   * before the batch.
    */
   unfinished: { readonly log: Member; readonly version: number } | undefined
   pull: PendingPull | undefined
@@ -48,8 +48,8 @@ export interface WantedLog {
    */
   targetVersion: number
   /**
-   * The highest version from an offer that was flagged as containing many table records, or 0 if there was no such
-   * offer.
+   * The highest offered version of this log, counting only offers that say it contains many table records. 0 if there
+   * was no such offer.
    */
   tableRecordsVersion: number
   /** The highest number of events that any offer has reported for this log. */
@@ -104,8 +104,8 @@ export function assignSources(
       !partialSources.has(source) && speedOf(source) > minSpeedupToSwitch * speedOf(partialSource)
     assign(log, [...sources.filter(isMuchFaster), partialSource].find(hasRoom))
   }
-  // A peer discards a partly sent batch if the next pull doesn't request that batch's log, so it gets other logs only
-  // in addition to that one.
+  // A source that has partly sent a batch discards it unless the next pull requests the same log. Such a source is
+  // therefore given other logs only if that log has been assigned to it too.
   const isFree = (source: PullSource): boolean =>
     hasRoom(source) && (assigned.has(source) || !partialSources.has(source))
   for (const { log, sources, partialSource } of open) {
@@ -116,7 +116,8 @@ export function assignSources(
 }
 
 /**
- * Returns the peer that has sent the largest part of a log's next value, or undefined if no peer has sent any of it.
+ * Returns the peer that has already sent the most bytes of a log's next value, or undefined if that value hasn't
+ * started to arrive.
  */
 function findPartialSource(log: Member, sources: Iterable<PullSource>): PullSource | undefined {
   let partialSource: PullSource | undefined

@@ -3,17 +3,21 @@ import type { MemberList } from '../membership/member-list.js'
 import type { MissingRange } from './missing-range.js'
 
 /**
- * Compatibility with releases up to 1.6.0, which push every large repair. Their pushes would starve pulls on the same
- * link, so all peers fall back to pushes while such a member may be running.
+ * Provides compatibility with releases up to 1.6.0, which push every large repair instead of letting the receiver pull
+ * it. Their pushes would starve pulls on the same link, so all peers fall back to pushes (legacy mode) while such a
+ * member may be running.
  *
- * Pushes can fill a connection for longer than an event's TTL, and a pull would have to wait behind them. They
- * therefore continue after the mode has turned off, until the receiver has caught up.
+ * Pushes can fill a connection for longer than an event's TTL, and a pull would have to wait behind them. Peers
+ * therefore keep pushing after legacy mode has turned off, until the receiver has caught up.
  */
 export class LegacyMode {
   readonly #memberList: MemberList
   /** The cached result of `isOn`, which is valid until `MemberList.changes` increases. */
   #cachedIsOn: { readonly changes: number; readonly isOn: boolean } | undefined
-  /** For each recipient, the version that each log (by ID) had when the latest full push to that recipient started. */
+  /**
+   * Records where the latest full push to each recipient ends. The inner map has the version of each log, by log ID, at
+   * the start of that push.
+   */
   readonly #outgoingPushVersions = new WeakMap<Member, ReadonlyMap<number, number>>()
   /** For each log, the version up to which other peers may be pushing it to this peer. */
   readonly #incomingPushVersions = new WeakMap<Member, number>()
@@ -46,8 +50,8 @@ export class LegacyMode {
   }
 
   /**
-   * Records the start of a push of all missing entries. This includes a push that the recipient requested, since legacy
-   * mode may still be on at the recipient.
+   * Records the start of a push of all missing entries. Pushes that the recipient requested are recorded too, since the
+   * recipient may still be in legacy mode.
    */
   recordPush(partner: Member, needs: readonly MissingRange[]): void {
     this.#outgoingPushVersions.set(partner, new Map(needs.map(({ member }) => [member.identity.id, member.maxVersion])))

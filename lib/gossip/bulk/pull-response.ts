@@ -81,7 +81,8 @@ export class PullResponse {
     const { transferBatchBytes } = thresholds
     let range = this.#batches.write(writer, Math.min(transferBatchBytes, this.#bytesLeft), 'atLeastOne', now)
     if (range === undefined) return undefined
-    // Include the entries after a large value, or they would starve if that value were rewritten before every pull.
+    // After a large value, add the entries that follow it to the same batch. Otherwise, they would never be sent if
+    // that value were overwritten before every pull.
     if (writer.length > transferBatchBytes && this.current === range.member) {
       const next = this.#batches.write(writer, writer.length + transferBatchBytes, 'whatFits', now)
       if (next?.member === range.member) range = { ...range, to: next.to }

@@ -4,8 +4,8 @@
  */
 const targetWindowMs = 500
 /**
- * The link is idle for one round trip between pulls. On a high-latency link, the window is therefore enlarged so that
- * its transfer takes this many round trips.
+ * The target transfer time per pull on a high-latency link, in round trips. The link is idle for one round trip between
+ * pulls, so each pull requests more data, up to `maxLatencyFactor` times as much.
  */
 const roundTripsPerWindow = 10
 const maxLatencyFactor = 4

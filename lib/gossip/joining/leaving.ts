@@ -9,7 +9,10 @@ import type { JoinDeps } from './deps.js'
 /** The initial retry delay for requests to a peer. It doubles up to `maxRetryDelayMs`. */
 const initialRetryDelayMs = 20
 const maxRetryDelayMs = 250
-/** A peer that is silent for this long is asked over a connection, because a refused dial shows that it has stopped. */
+/**
+ * If a peer doesn't respond to datagrams for this long, the receipt request is sent over TCP instead. A refused
+ * connection then shows that the peer has stopped.
+ */
 const datagramTimeoutMs = 100
 /** How long to wait for a peer that is missing only the leave message. */
 const leaveAckTimeoutMs = 1_000
@@ -37,12 +40,13 @@ interface LocalData {
 }
 
 /**
- * Keeps a peer running after its leave message, until all live peers have confirmed its whole log. The message is the
- * last entry, so a peer that has it also has every write. Each peer then confirms the shared tables, which may contain
- * entries that only the leaving peer has.
+ * Keeps a peer running after it has written its leave message, until all live peers have acknowledged its whole log.
+ * The leave message is the last entry, so a peer that has it also has every write. Each peer then acknowledges the
+ * shared tables, which may contain entries that only the leaving peer has.
  *
- * It doesn't wait for a peer that goes silent, provided that another peer has confirmed the log and can pass it on.
- * Before discarding the last copy of the state, it dials its known addresses in case a peer has just started there.
+ * The leaving peer doesn't wait for a peer that goes silent, provided that another peer has acknowledged the log and
+ * can pass it on. If it has the last copy of the state, it dials its known addresses before discarding that copy, in
+ * case a peer has just started at one of them.
  */
 export class LeaveProtocol {
   readonly #deps: Deps
@@ -125,7 +129,8 @@ export class LeaveProtocol {
       hasSurvivingCopy ||= member.isLive && !this.#isMissingWrites(member)
       if (member.isLive) this.#addReceiptRequest(member, now)
     }
-    // With no live peers, ask the stopped members too, because one that was declared dead may still be running.
+    // If no peer is live, request receipts from the stopped members too, because a member that was declared dead may
+    // still be running.
     if (!hasSurvivingCopy && memberList.liveCount === 0)
       for (const member of memberList.stopped) this.#addReceiptRequest(member, now)
     for (const member of this.#receiptRequests.keys())
@@ -216,7 +221,8 @@ export class LeaveProtocol {
       if (now >= request.dueAt || (offers && !request.hasOffered)) {
         const overConnection = !request.hasResponded && now >= request.firstAt + datagramTimeoutMs
         if (offers) this.#deps.tables.handOff(member, overConnection)
-        // Keep requesting receipts while the member fetches the tables, because they show that it is still running.
+        // Keep requesting receipts while the member fetches the tables, because the receipts show that the member is
+        // still running.
         if (!offers || request.hasOffered)
           this.#deps.requests.requestReceipt(member, overConnection ? 'stream' : 'datagram', now)
         request.hasOffered = offers

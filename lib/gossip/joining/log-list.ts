@@ -36,8 +36,8 @@ export interface JoinProgress {
 export interface LogList extends JoinProgress {
   readonly logs: readonly DigestEntry[]
   /**
-   * The checksum of the sender's shared tables (`deepChecksum`), or 0 if they are empty or replicated only through
-   * logs.
+   * The checksum of the values and deletions in the sender's shared tables, or 0 if the tables are empty or replicated
+   * only through logs.
    */
   readonly tableChecksum: number
 }

@@ -52,11 +52,12 @@ export class BackupObserver {
   }
 
   /**
-   * Tests connectivity by requesting an echo message from this peer's observers. Until one arrives, this peer may be
-   * cut off itself, so it must not suspect additional members.
+   * Tests this peer's own connectivity by requesting an echo message from its observers. Until an echo arrives, this
+   * peer may be the one that is cut off, so it must not suspect additional members.
    *
-   * @param soonest the earliest time at which a timer for `dueAt` could have run this check. Any delay since then is
-   *   added to the silence of the additional members, so that skipping the timer doesn't slow down failure detection.
+   * @param soonest the earliest time at which this check could have run, if a timer had been set for `dueAt`. Any delay
+   *   since then is added to the time that the additional members have been silent, so that not setting the timer
+   *   doesn't slow down failure detection.
    */
   check(soonest: number, now: number): void {
     if (now < this.dueAt) return

@@ -6,13 +6,13 @@ import type { BasePhiDetector } from './phi.js'
 /** Heartbeats alternate between observers when there are at least this many. */
 const minObserversToAlternate = 4
 /**
- * How many heartbeats a member's other observers can be ahead of this peer, if this peer missed the last heartbeat sent
- * to it.
+ * An observer's view of a member's heartbeat counter can lag behind the other observers' by this much, if it missed the
+ * last heartbeat that was sent to it.
  */
 const maxObserverCounterLag = 3
 /**
- * How many of a member's heartbeats the peers that it exchanges digests with can be ahead of a peer that isn't one of
- * its observers.
+ * If this peer doesn't observe a member, its view of the member's heartbeat counter can be this much lower than that of
+ * the peers that exchange digests with the member.
  */
 const maxNonObserverCounterLag = 10
 
@@ -81,8 +81,8 @@ export class HeartbeatRotation {
   }
 
   /**
-   * Returns the highest heartbeat that any peer can have received from a silent member. A suspicion must carry this
-   * value, because peers ignore a suspicion with a lower heartbeat than they have seen.
+   * Returns the highest heartbeat counter that any peer can have received from a silent member. A suspicion must carry
+   * this value, because peers ignore a suspicion whose counter is lower than one they have already seen.
    */
   getMaxPossibleBeat(member: Member): number {
     if (!this.#isActive) return member.beat

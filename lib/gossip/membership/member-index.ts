@@ -86,7 +86,7 @@ export class MemberIndex {
     checkAfterChange(this)
   }
 
-  /** Verifies the invariants in self-check mode; see `CheckedTable`. */
+  /** Verifies the invariants in self-check mode; see `SelfChecking`. */
   check(): number {
     const isListed = (member: Member | undefined): boolean =>
       member === undefined || this.#byName.positionOf(member, this.#members) !== undefined

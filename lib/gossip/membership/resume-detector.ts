@@ -11,8 +11,9 @@ import { thresholdHits, thresholds } from '../../common/pure/thresholds.js'
  */
 const staleInputPeriodMs = 1_000
 /**
- * After a suspension, members are queried with digests. `roundMs` is the delay between rounds of queries, and `groupMs`
- * the delay between the groups of members within a round.
+ * After a suspension, this peer repeatedly sends digests to the members, a batch of members at a time.
+ * `queryBatchDelayMs` is the delay between batches, and `requeryDelayMs` the delay before starting over once all
+ * members have been queried.
  */
 const requeryDelayMs = 1_000
 const queryBatchDelayMs = 100
@@ -90,8 +91,8 @@ export class ResumeDetector {
   }
 
   /**
-   * Marks a member as alive if its heartbeat has advanced since the last round. Other peers relay heartbeats, so this
-   * works even if this peer can't reach the member.
+   * Marks a member as alive if its heartbeat counter has advanced since the previous check. Other peers relay the
+   * counter, so this works even if this peer can't reach the member.
    */
   #markAliveIfAdvanced(member: Member, now: number): void {
     const before = this.#heartbeatsAfterResume.get(member) ?? Infinity

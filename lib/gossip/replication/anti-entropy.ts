@@ -23,8 +23,9 @@ const maxDiscoveryIntervalMs = 200
  */
 const quietIntervalFactor = 5
 /**
- * If a whole backed-off interval passes without a mismatch or a loss, the next one is twice as long, up to this limit.
- * Only digests compare tables, so the limit lets peers converge within 15 s even if one digest has to be retried.
+ * The maximum interval between exchanges in an idle cluster. If an already extended interval passes without a mismatch
+ * or a loss, the next one is twice as long, up to this limit. Tables are compared only in exchanges, so the limit
+ * ensures that they converge within 15 s even if one digest has to be retried.
  */
 const maxIdleIntervalMs = 10_000
 
@@ -54,8 +55,8 @@ export class AntiEntropy {
   /** The number of known peers at the last periodic exchange. */
   #previousMemberCount = 0
   /**
-   * Whether the next exchange is delayed because nothing has changed in the cluster. If so, it runs on a heartbeat's
-   * wake-up instead of its own.
+   * Whether the next exchange is delayed because nothing has changed in the cluster. A delayed exchange has no timer of
+   * its own, and runs when the peer wakes up to send a heartbeat.
    */
   #isBackedOff = false
   /** Whether the next exchange is delayed even longer, because nothing changed during the previous interval either. */

@@ -74,15 +74,18 @@ export class Broadcast {
   /** The last local version that wasn't sent to anyone, because there were no live peers. */
   #lastVersionWithoutPeers = 0
   readonly #sentByDatagram = { from: 0, to: 0 }
-  /** Members that contacted this peer first, so the others may not know them yet. Bounded by the number of members. */
+  /**
+   * The joining peers that this peer has yet to announce. They contacted this peer first, so other peers may not know
+   * them. Bounded by the number of members.
+   */
   readonly #joiners = new Set<Member>()
   #announceJoinersAt = 0
   #pendingBytes = 0
   /** Nothing is sent before this time, because connections are congested. A drained connection resets it. */
   #blockedUntil = -Infinity
   /**
-   * The ring segments whose congested connections are holding up the broadcast, although other connections could accept
-   * more, and when they started to do so.
+   * Set while some congested connections are holding up the broadcast, although others could accept more data. `arcs`
+   * are the ring segments behind the congested connections, and `since` is when the delay started.
    */
   #blockingArcs: { readonly arcs: readonly Arc[]; readonly since: number } | undefined
   /**
@@ -93,8 +96,8 @@ export class Broadcast {
   /** When to send the next entries, or Infinity. */
   #dueAt = Infinity
   /**
-   * When to send the second copy of the latest direct broadcast (the entries after `#repeatFromVersion`), or Infinity
-   * if none is pending.
+   * When to send the second copy of the latest direct broadcast (the entries after `#secondCopyFromVersion`), or
+   * Infinity if none is pending.
    */
   #secondCopyAt = Infinity
   #secondCopyFromVersion = 0
@@ -163,7 +166,7 @@ export class Broadcast {
     this.#dueAt = mayWait ? Math.min(this.#dueAt, now + this.#config.gossipIntervalMs) : -Infinity
   }
 
-  /** Schedules the announcement of a member that contacted this peer first. */
+  /** Schedules a broadcast that announces a member to the cluster, because other peers may not know it yet. */
   introduce(member: Member, now: number): void {
     if (this.#memberList.isLogWithheld(member, now)) return
     if (this.#joiners.size === 0) this.#announceJoinersAt = now + joinerBatchDelayMs
@@ -263,7 +266,10 @@ export class Broadcast {
     this.#sendOnRing(message, 1)
   }
 
-  /** Returns the first-hop receivers of broadcasts whose connections have carried every batch after `version`. */
+  /**
+   * Returns the direct recipients of broadcasts (the first member of each ring segment) that have been sent every batch
+   * after `version` over their connection.
+   */
   getUpToDateRecipients(version: number): Member[] {
     if (this.#lastVersionWithoutPeers > version) return []
     const heads = this.#splitIntoArcs(0, this.#memberList.self.identity.positions[0]).map(({ head }) => head)

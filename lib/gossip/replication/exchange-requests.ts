@@ -39,7 +39,12 @@ export interface PendingExchange {
   readonly at: number
 }
 
-/** Which logs a digest lists: the recently changed ones, those plus as many others as fit in a datagram, or all. */
+/**
+ * Which logs a digest lists:
+ * - `recent`: the logs that changed recently.
+ * - `datagram`: those logs, plus as many others as fit in a datagram.
+ * - `all`: every log.
+ */
 type DigestScope = 'recent' | 'datagram' | 'all'
 
 interface Deps {
@@ -62,8 +67,8 @@ export class ExchangeRequests {
   #nextToken = 1
   #failedRepairs = 0
   /**
-   * Counts the dead or forgotten members that have come back. Sending a full digest only halves the count, because its
-   * receiver may be missing the same logs.
+   * The number of dead or forgotten members that have come back. Sending a full digest halves the count instead of
+   * resetting it, because the receiver may be missing those members' logs too.
    */
   #returnedMemberCount = 0
   /**
@@ -153,8 +158,8 @@ export class ExchangeRequests {
   }
 
   /**
-   * Requests the list of a peer's logs, or only its join state if `via` is `datagram`. A peer on a release without
-   * receipts responds with the logs themselves too.
+   * Requests the list of a peer's logs, or only its join state if `via` is `datagram`. If the peer's release doesn't
+   * support receipts, the response also includes the logs themselves.
    */
   requestLogList(address: string, via: Send['via'], now: number): void {
     const { memberList, outbox } = this.#deps
@@ -185,8 +190,8 @@ export class ExchangeRequests {
   // ---- digests
 
   /**
-   * Encodes this peer's digest as the response to another digest. This is used when the summary hashes differ but the
-   * logs in the other digest all match, in case the logs in this one reveal the difference.
+   * Encodes this peer's digest as the response to another peer's digest. This is needed when the summary hashes differ
+   * although every log in the received digest matches, because the logs that this peer lists may reveal the difference.
    */
   writeResponseDigest(token: number, now: number): Uint8Array {
     this.#failedRepairs++
@@ -249,7 +254,7 @@ export class ExchangeRequests {
     return writer.take()
   }
 
-  /** Lists up to `rest` logs, continuing along the ring from where the last digest ended. */
+  /** Writes digest entries for up to `maxLogs` logs, continuing along the ring from where the last digest ended. */
   #writeRange(writer: Writer, maxLogs: number, now: number): void {
     const shared = this.#deps.memberList.advertisedMembers(now)
     const whole = shared.length <= maxLogs

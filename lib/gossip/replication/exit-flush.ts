@@ -34,9 +34,9 @@ interface Deps {
 }
 
 /**
- * Sends the undelivered part of the local log when the process exits, at which point it can neither dial nor repair a
- * loss. The entries go to connected members immediately, regardless of flow control. Each of those relays them along
- * the ring as far as the next one.
+ * Sends the undelivered part of the local log when the process exits. At that point, the peer can neither open
+ * connections nor repair losses, so the entries go to the connected members immediately, regardless of flow control.
+ * Each recipient relays them along the ring, up to the next recipient.
  */
 export class ExitFlush {
   readonly #deps: Deps

@@ -20,23 +20,28 @@ const initialRate = 128 << 20
 /** A reader is behind if it is missing an update that was sent more than this long ago. */
 export const lagThresholdMs = 1_000
 /**
- * The lag that a reader's receipt shows is used for `reportTtlMs`, and only the latest `maxReports` readers are
- * tracked.
+ * Each receipt shows how far its reader is lagging. That measurement is valid for `lagReportTtlMs`, and is kept only
+ * for the latest `maxLagReports` readers.
  */
 const lagReportTtlMs = 3_000
 const maxLagReports = 8
 /**
  * The rate limit is adjusted at most every `adjustIntervalMs`. It is multiplied by `decreaseFactor` once a majority of
- * readers have been behind `overloadsToSlowDown` times in a row.
+ * readers have been behind `overloadsBeforeDecrease` times in a row.
  */
 const adjustIntervalMs = 500
 const overloadsBeforeDecrease = 2
 const decreaseFactor = 0.75
-/** The first rate increase. Each later increase is twice as large, until the rate has to be lowered. */
+/**
+ * The size of the first increase of the rate limit, in bytes per second. Each later increase is twice as large, until
+ * the limit has to be lowered.
+ */
 const initialRateIncrease = 8 << 10
 /** After a decrease, the rate limit isn't redistributed with other peers for this long. */
 const sharingCooldownMs = 5_000
-/** A burst is limited to this much time at the current rate, or to `minBurstBytes` if that is larger. */
+/**
+ * The capacity of the token bucket: `burstMs` worth of data at the current rate, or `minBurstBytes` if that is larger.
+ */
 const burstMs = 100
 const minBurstBytes = 16 << 10
 /** When two peers redistribute their rate limits, each keeps at least 1 / `minShareDivisor` of the total. */
@@ -59,17 +64,17 @@ export class FlowControl {
   #nextAdjustAt = -Infinity
   #overloadCount = 0
   #rateIncrease = initialRateIncrease
-  /** How far behind each reader was at its latest receipt, by peer name. Limited to `maxReports` entries. */
+  /** How far behind each reader was at its latest receipt, by peer name. Limited to `maxLagReports` entries. */
   readonly #lagReports = new Map<string, { readonly reportedLagMs: number; readonly at: number }>()
   /** Records when versions of the local log were sent, oldest first. Limited to `maxUpdateMarks` entries. */
   readonly #sendCheckpoints: { readonly version: number; readonly at: number }[] = []
 
-  /** The rate limit, tau in the paper. */
+  /** The current rate limit, in bytes per second. */
   get rate(): number {
     return this.#rate
   }
 
-  /** The recent rate of local writes, rho in the paper. */
+  /** The recent rate of local writes, in bytes per second. */
   demand(now: number): number {
     return this.#writeRateAverage.at(now)
   }
@@ -169,8 +174,8 @@ export class FlowControl {
   }
 
   /**
-   * Whether a reader at `version` lags by more than `lagThresholdMs + graceMs`, and this peer writes enough to be the
-   * cause.
+   * Whether a reader at `version` lags by more than `lagThresholdMs + graceMs`, and the local write rate is high enough
+   * to have caused that lag.
    */
   isReaderOverloaded(version: number, graceMs: number, now: number): boolean {
     return (
@@ -231,7 +236,8 @@ export class FlowControl {
    * the other peer's limit may be caused by its own slow link.
    */
   share(partnerDemand: number, partnerRate: number, now: number): void {
-    // Skip this shortly after a decrease, or a peer that hasn't noticed the overload yet would raise the limit again.
+    // Don't redistribute shortly after a decrease, or a peer that hasn't noticed the overload yet would raise the limit
+    // again.
     if (now - this.#lastDecreaseAt < sharingCooldownMs || Math.max(this.#rate, partnerRate) >= initialRate) return
     const localDemand = this.demand(now)
     const total = this.#rate + partnerRate
@@ -241,7 +247,7 @@ export class FlowControl {
     else if (localDemand <= total / 2) share = localDemand
     else if (partnerDemand <= total / 2) share = total - partnerDemand
     else share = total / 2
-    // Keep a minimum rate to grow from, however much the other peer writes.
+    // Keep a minimum rate limit however much the other peer writes, so that this peer's limit can grow again.
     this.#rate = Math.min(maxRate, Math.max(minRate, total / minShareDivisor, share))
   }
 }

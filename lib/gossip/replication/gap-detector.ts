@@ -23,7 +23,7 @@ import { PartnerProgress } from './partner-progress.js'
 const minGraceMs = 15
 const maxGraceMs = 1_000
 const graceHalfLifeMs = 2_000
-/** Links are treated as slow if the grace period exceeds this. */
+/** The network is considered slow if the grace period before repairs has grown beyond this. */
 const slowLinkGraceMs = 100
 /** The minimum interval between repairs. The interval doubles each time a repair comes back empty. */
 const minRepairIntervalMs = 100
@@ -252,8 +252,8 @@ export class GapDetector {
   }
 
   /**
-   * Doubles the grace period before repairs. Called when a repair has only duplicated entries that arrived in the
-   * meantime.
+   * Doubles the grace period before repairs. Called when a repair turned out to be unnecessary, because its entries had
+   * all arrived in the meantime.
    */
   onPrematureRepair(now: number): void {
     this.#measuredGraceMs = Math.min(maxGraceMs, this.#graceMs(now) * 2)

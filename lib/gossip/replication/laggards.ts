@@ -22,8 +22,8 @@ const backoffFactor = 4
 /** The minimum interval between the offer messages that tell laggards to pull new entries. */
 const offerIntervalMs = 100
 /**
- * The maximum number of laggards, since each needs its own offer messages and splits a broadcast's relay range in two.
- * Other slow members continue to receive broadcasts.
+ * The maximum number of laggards. Each one needs its own offer messages, and splits the ring segment that a relay
+ * covers in two. Any additional slow members continue to receive broadcasts.
  */
 const maxLaggards = 64
 
@@ -71,7 +71,7 @@ export class Laggards {
     }
     const earlier = this.#behindMembers.get(member)
     // A member can catch up between two stalls without sending a receipt. If it now has nearly everything that was
-    // written before its previous receipt, restart the measurement of how long it has been behind.
+    // written before its previous receipt, assume that it did catch up, and measure its time behind from now.
     const missingSince = now - this.#flow.getLagAtVersion(member.replication.ackedVersion, now)
     const behind =
       earlier !== undefined && missingSince + catchUpTimeoutMs / 2 < earlier.at ? earlier : { since: now, at: now }
@@ -157,7 +157,10 @@ export class Laggards {
     return this.#behindMembers.size + this.#laggards.size === 0
   }
 
-  /** The age of the oldest update that any member in `getPersistentlyBehind` is missing. */
+  /**
+   * The worst replication lag among the members that are persistently behind, in milliseconds. A member's lag is the
+   * age of the oldest update that it is missing.
+   */
   lagMs(now: number): number {
     const ages = this.getPersistentlyBehind(now).map(({ replication }) =>
       this.#flow.getLagAtVersion(replication.ackedVersion, now),

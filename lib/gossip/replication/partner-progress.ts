@@ -15,8 +15,8 @@ export interface PartnerLead {
 }
 
 /**
- * For each peer that is ahead of this peer, remembers one log in which it is ahead, so that diagnostics can detect a
- * stalled replica.
+ * Tracks the peers that have more of some log than this peer does, so that diagnostics can detect a stalled replica. It
+ * remembers one such log per peer.
  */
 export class PartnerProgress {
   readonly #memberList: MemberList

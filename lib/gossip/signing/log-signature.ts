@@ -16,8 +16,8 @@ const maxSignedHeadBytes = signedFieldsBytes + maxSignatureBytes
 const trailerFooterBytes = 6 + 1 + 1 + trailerLengthBytes
 
 /**
- * A signed description of a batch of log entries, which the owner signs along with the batch's Merkle root. The batch
- * has `count` entries and ends at version `head`, the newest in the log at that time.
+ * The signed header of a batch of log entries. The owner signs it along with the batch's Merkle root. The batch has
+ * `count` entries and ends at version `head`, the newest in the log at that time.
  */
 class SignedHead {
   readonly bytes: Uint8Array
@@ -199,7 +199,7 @@ export class LogSignature {
 
 /** The fields of an entry that its leaf hash covers. */
 export interface SignedFields {
-  /** The kind as sent on the wire, which includes `timedFlag` if the entry has a TTL. */
+  /** The kind as sent on the wire, which includes `ttlFlag` if the entry has a TTL. */
   readonly kind: number
   readonly version: number
   readonly sequence: number

@@ -9,7 +9,7 @@ import { createChunk } from './value-heap.js'
 
 /**
  * Each event occupies `cellsPerEvent` cells in {@link EventBlock.numbers}, and as many in {@link EventBlock.locations}.
- * `column` is the index of each field within those cells.
+ * `fieldIndex` is the index of each field within those cells.
  */
 const fieldIndex = { version: 0, deadline: 1, sequence: 2, kind: 0, offset: 1, length: 2 } as const
 const cellsPerEvent = 3
@@ -189,7 +189,7 @@ export class EventLog {
     return found
   }
 
-  /** Verifies the invariants in self-check mode; see `CheckedTable`. */
+  /** Verifies the invariants in self-check mode; see `SelfChecking`. */
   check(): number {
     const total = { events: 0, bytes: 0, valueBytes: 0 }
     let previous = 0
@@ -242,7 +242,7 @@ export class EventLog {
     // The blocks of a log usually have similar numbers of events, so size the new block like the previous one.
     const count = this.#blocks[this.#blocks.length - 1]?.keys.length ?? 1
     const block = this.#newBlock(bytes, memory, count)
-    // The newest block is never compacted, so the block that was the newest until now may need it.
+    // Check the previous block now, because a block is never compacted while it is the newest one.
     if (this.#blocks.push(block) > 1) this.#compactIfSparse(this.#blocks.length - 2)
     return block
   }

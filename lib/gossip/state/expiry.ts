@@ -91,7 +91,7 @@ export class Expiry {
     this.slices.extendNextSlice(steps)
   }
 
-  /** Verifies the invariants in self-check mode; see `CheckedTable`. */
+  /** Verifies the invariants in self-check mode; see `SelfChecking`. */
   check(): number {
     return this.#timers.check()
   }

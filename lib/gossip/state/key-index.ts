@@ -16,8 +16,8 @@ const rowOverheadBytes = 32
 const deletedHash = 0
 
 /**
- * A rehash initializes this many adjacent slots for each row of its work limit, because that costs less than rehashing
- * one row.
+ * How many slots a rehash initializes per row of its work limit. Initializing this many adjacent slots costs less than
+ * rehashing one row.
  */
 const initSlotsPerRehashRow = 16
 

@@ -24,8 +24,8 @@ import type { EntryLimits, Omission, OmissionCause, OmissionAwareReceiver } from
 import { Resync, type LogPosition } from './resync.js'
 
 /**
- * The minimum number of bytes of table records that a replica accepts. Records that don't fit arrive through table
- * repair instead.
+ * A replica accepts at least this many bytes of table records (writes to shared maps and counters). Records that don't
+ * fit are fetched later, by a table repair.
  */
 const minTableRecordCapacity = 128 << 20
 const manyRecordsThresholdBytes = 16 << 10
@@ -81,8 +81,8 @@ export class KeyLog implements LogPosition, KeyedEntriesOwner, TimerOwner {
   /** The sequence number of the owner's latest event. */
   eventSequence = 0
   /**
-   * Events up to this sequence number were already delivered, before this peer removed an earlier replica of the same
-   * log; see `delivered-events.ts`.
+   * The sequence number of the last event that was delivered from an earlier replica of this log, which this peer has
+   * since removed. See `delivered-events.ts`.
    */
   deliveredSequence = 0
   /** The sequence number of the first event that reached no handler because this peer was shutting down. */
@@ -94,8 +94,8 @@ export class KeyLog implements LogPosition, KeyedEntriesOwner, TimerOwner {
   /** The latest version at which this replica was known to have all of its owner's keys. */
   completeVersion = 0
   /**
-   * `entryArrivedAt` is when the latest entry arrived, and `keyArrivedAt` when the latest one that set or deleted a key
-   * did.
+   * `entryArrivedAt` is the arrival time of the latest entry of any kind. `keyArrivedAt` is the arrival time of the
+   * latest entry that set or deleted a key.
    */
   entryArrivedAt = -Infinity
   keyArrivedAt = -Infinity
@@ -107,8 +107,8 @@ export class KeyLog implements LogPosition, KeyedEntriesOwner, TimerOwner {
    */
   offered: { readonly first: number; last: number } | undefined = undefined
   /**
-   * The version of the latest key or event that the application wrote. Table records must not delay entries up to this
-   * version.
+   * The version of the latest key or event that the application wrote. Entries up to this version must not be held up
+   * by table records.
    */
   lastAppVersion = 0
   /**
@@ -135,7 +135,7 @@ export class KeyLog implements LogPosition, KeyedEntriesOwner, TimerOwner {
    * The state of the latest resync, in which the log is received again from the start. Undefined before the first one.
    */
   #resync: Resync | undefined
-  /** The background task that removes the old entries that weren't received again in the latest resync. */
+  /** The background task that cleans up after a resync, by removing the old entries that weren't received again. */
   #resyncCleanupTask: Steps | undefined
   /** Tracks the entries that weren't stored because of a size limit. Undefined until there is one. */
   #omissions: Omissions | undefined
@@ -229,8 +229,9 @@ export class KeyLog implements LogPosition, KeyedEntriesOwner, TimerOwner {
   }
 
   /**
-   * Whether a resync with the owner could restore entries that are missing here. Those are entries that a relay left
-   * out because of its size limits, or that didn't fit here before at least half of `maxStateBytes` was freed.
+   * Whether a resync with the owner could restore entries that this replica is missing. That is possible if a relaying
+   * peer omitted entries because of its size limits. It is also possible if this replica ran out of space, and at least
+   * half of `maxStateBytes` has since been freed.
    */
   get canRecoverOmissions(): boolean {
     const hasRoom = this.valueBytes <= (this.#omissions?.bytesWhenLastFull ?? -Infinity) - this.limits.maxStateBytes / 2
@@ -263,8 +264,8 @@ export class KeyLog implements LogPosition, KeyedEntriesOwner, TimerOwner {
   }
 
   /**
-   * Stores an entry at the next version. A replica uses this only for the metadata and capabilities, which its `Member`
-   * holds until the replica is created.
+   * Stores an entry at the next version. On a replica, this is used only to copy the metadata and capabilities from the
+   * `Member` when the replica is created.
    */
   append(kind: Kind, key: string, value: BorrowedBytes, deadline: number, now: number): Entry {
     const before = kind <= Kind.tombstone ? this.keyed.get(key) : undefined
@@ -333,7 +334,10 @@ export class KeyLog implements LogPosition, KeyedEntriesOwner, TimerOwner {
     this.markAllUnconfirmed()
   }
 
-  /** Prepares for version numbers to restart. Events are dropped, and values stay readable but are no longer sent. */
+  /**
+   * Prepares for version numbers to restart. Events are dropped. Values are marked as unconfirmed, which means that
+   * they stay readable but are no longer sent.
+   */
   protected markAllUnconfirmed(): void {
     this.#omissions = undefined
     this.#recordsDroppedUntil = this.#recordsDropTarget = this.lastAppVersion = 0
@@ -363,9 +367,9 @@ export class KeyLog implements LogPosition, KeyedEntriesOwner, TimerOwner {
   }
 
   /**
-   * Returns the version that a delta after `from` reports as the end of the log. A joining peer treats later events as
-   * new. A replica that is still in its initial sync therefore reports at least the version that the log had when it
-   * was discovered.
+   * Returns the version that a delta after `from` reports as the end of the log. A joining peer treats all events after
+   * that version as new. If this replica is still in its initial sync, it therefore reports at least the version that
+   * the log had when this peer discovered it.
    */
   getVersionToReport(from: number, receiver: OmissionAwareReceiver | undefined): number {
     const version = this.getLastSendableVersion(from, receiver)
@@ -386,7 +390,8 @@ export class KeyLog implements LogPosition, KeyedEntriesOwner, TimerOwner {
    * written regardless of its size. Signed logs require `proofs`. Entries that exceed the receiver's size limits are
    * replaced with placeholders.
    *
-   * @returns the version reached: {@link KeyLog.completeUntil} or `untilVersion` if all fit, `from` if none did
+   * @returns the version reached: {@link KeyLog.getLastSendableVersion} or `untilVersion` if all fit, `from` if none
+   *   did
    */
   writeRecords(
     writer: Writer,
@@ -449,7 +454,7 @@ export class KeyLog implements LogPosition, KeyedEntriesOwner, TimerOwner {
   }
 
   /**
-   * Removes the tombstones that stand in for entries that a relay left out, because a resync would mistake them for
+   * Removes the placeholder tombstones of entries that a relaying peer omitted, because a resync would mistake them for
    * expired keys. Returns the lowest version among those entries, or Infinity.
    */
   #removeInheritedOmissions(): number {
@@ -683,7 +688,7 @@ export class KeyLog implements LogPosition, KeyedEntriesOwner, TimerOwner {
     resync.extraBytes = 0
   }
 
-  // ---- `KeyedOwner` callbacks
+  // ---- `KeyedEntriesOwner` callbacks
 
   onValueExpired(entry: Entry): void {
     this.listener.expired(this, entry)
@@ -734,8 +739,8 @@ export class KeyLog implements LogPosition, KeyedEntriesOwner, TimerOwner {
 }
 
 /**
- * Estimates the background work, in steps, of expiring an entry and garbage-collecting its tombstone. Long keys cost
- * more, because each of the two operations reads or writes the key up to three times.
+ * Estimates how many steps of background work it takes to expire an entry and garbage-collect its tombstone. Long keys
+ * cost more, because each of the two operations reads or writes the key up to three times.
  */
 function estimateCleanupSteps(key: string): number {
   if (3 * key.length < keyBytesPerStep) return cleanupStepsPerEntry

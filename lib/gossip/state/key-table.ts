@@ -89,7 +89,7 @@ export class KeyTable implements RowOwner {
 
   /**
    * Returns a function that returns the next entry after `version` on each call, and undefined at the end. Skips
-   * entries from before the last {@link KeyTable.unconfirmAll}.
+   * entries from before the last {@link KeyTable.markAllUnconfirmed}.
    *
    * @param keyAs with `bytes`, each entry's `key` is left empty, and the entry points to the encoded key instead
    */
@@ -106,8 +106,8 @@ export class KeyTable implements RowOwner {
   }
 
   /**
-   * Yields the entries that haven't been stored again since {@link KeyTable.unconfirmAll}. The table may be modified
-   * during iteration.
+   * Yields the entries that haven't been stored again since {@link KeyTable.markAllUnconfirmed}. The table may be
+   * modified during iteration.
    */
   *unconfirmed(): IterableIterator<Entry> {
     for (const row of this.#log.unconfirmed()) yield this.#createEntryAt(row)
@@ -178,8 +178,8 @@ export class KeyTable implements RowOwner {
   }
 
   /**
-   * Prepares for version numbers to restart, as in a resync. Existing entries stay readable by key, but are left out of
-   * the version order (unconfirmed) until they are stored again.
+   * Prepares for version numbers to restart, as in a resync. Existing entries become unconfirmed until they are stored
+   * again: they stay readable by key, but are skipped when iterating by version.
    */
   markAllUnconfirmed(): void {
     this.#log.markAllUnconfirmed()
@@ -223,7 +223,7 @@ export class KeyTable implements RowOwner {
     this.#timers.truncate(count)
   }
 
-  /** Verifies the invariants in self-check mode; see `CheckedTable`. */
+  /** Verifies the invariants in self-check mode; see `SelfChecking`. */
   check(): number {
     const positions = this.#log.check(this.#index.size, (row, position) => {
       assert(this.#index.has(row), 'each entry of a log has a key')

@@ -13,7 +13,7 @@ const reportIntervalMs = 10_000
 
 /**
  * Reports log entries that a peer didn't store because they exceed its size limits. Both that peer and the log's owner
- * emit a notice.
+ * emit an event.
  */
 export class OmissionReports {
   readonly #config: GossipConfig

@@ -16,8 +16,8 @@ export interface EntryLimits {
 export const omissionCauses = ['maxKeyBytes', 'maxValueBytes', 'maxStateBytes'] as const
 
 /**
- * Why an entry wasn't stored: either the size limit that it exceeds, or `source` if its owner is gone and the peer that
- * sent the log didn't have its value either.
+ * Why an entry wasn't stored. This is usually the name of the size limit that the entry exceeds. `source` means that
+ * the entry's owner is gone, and the peer that sent the log didn't have the value either.
  */
 export type OmissionCause = (typeof omissionCauses)[number] | 'source'
 
@@ -79,8 +79,8 @@ export class Omissions {
   /** The entries that were too large to store, by version. Limited to `maxOmissions`. */
   readonly #omissionsByVersion = new Map<number, Omission>()
   /**
-   * The keys, by version, that are missing only because the peer that relayed the log hadn't stored them. The owner can
-   * send them if it comes back.
+   * The keys that are missing only because the peer that relayed the log hadn't stored them, by version. The log's
+   * owner can send them if it comes back.
    */
   readonly keysOmittedByRelay = new Map<number, string>()
   /** The lowest version of an entry that wasn't stored and isn't in `#omissionsByVersion` either. */
@@ -132,8 +132,8 @@ export class Omissions {
   }
 
   /**
-   * Returns the highest version that a delta after `from` can cover without leaving out an entry that this receiver
-   * would store.
+   * Returns the highest version that a delta after `from` can reach. The delta must stop before any entry that this
+   * replica omitted but that the receiver would store.
    */
   getLastSendableVersion(from: number, receiver: OmissionAwareReceiver | undefined): number {
     let first = this.firstUntrackedVersion

@@ -20,8 +20,8 @@ export interface LogPosition {
 
 /**
  * Whether the local log (`ours`) has entries that another replica can apply. `max` and `gc` are that replica's
- * `maxVersion` and `gcVersion`. A replica that is in the middle of a resync can't use a log that ends below its `gc`,
- * because that log may still contain deleted keys.
+ * `maxVersion` and `gcVersion`. While a replica is resyncing, it can't use a log that ends below its `gcVersion`,
+ * because such a log may still contain deleted keys.
  */
 export function hasApplicableEntries(
   ours: LogPosition,
@@ -65,8 +65,9 @@ export class Resync {
   }
 
   /**
-   * Whether an entry is stale, because its sender is behind what the replica knew before the resync. That is the case
-   * if the replica has a newer entry for the key, or had already passed this version and no longer had the entry.
+   * Whether a received entry is older than what this replica knew before the resync. That is the case if the replica
+   * has a newer entry for the key. It is also the case if the replica had already passed this version, and had since
+   * removed the entry.
    */
   isOutdated(keyed: KeyedEntries, key: string, version: number): boolean {
     if (version > this.#versionBeforeResync && !this.isRunning) return false

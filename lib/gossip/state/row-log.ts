@@ -25,8 +25,8 @@ export class RowLog {
   /** Number of entries. */
   #size = 0
   /**
-   * The position of the first entry that was appended after the last `unconfirmAll`. From there on, versions are in
-   * ascending order.
+   * The position of the first entry that was appended after the last `markAllUnconfirmed`. From there on, versions are
+   * in ascending order.
    */
   readonly #firstConfirmed: Cursor = { position: 0 }
   readonly #cursors = [this.#firstConfirmed]
@@ -47,8 +47,8 @@ export class RowLog {
   }
 
   /**
-   * Returns a function that returns the row of the next entry after `version` on each call, and -1 at the end. Skips
-   * entries from before the last `unconfirmAll`.
+   * Returns an iterator function over the entries after `version`. Each call returns the next entry's row, or -1 at the
+   * end. Skips entries from before the last `markAllUnconfirmed`.
    */
   after(version: number): () => number {
     let { position } = this.#firstConfirmed
@@ -68,8 +68,8 @@ export class RowLog {
   }
 
   /**
-   * Yields the rows that haven't been appended again since {@link RowLog.unconfirmAll}. The log may be modified during
-   * iteration.
+   * Yields the rows that haven't been appended again since {@link RowLog.markAllUnconfirmed}. The log may be modified
+   * during iteration.
    */
   *unconfirmed(): IterableIterator<number> {
     const cursor = { position: 0 }

@@ -54,7 +54,7 @@ export class RowRemap implements RowMapping {
   /** The old number of each kept row. */
   #oldRows: Column | undefined
 
-  /** Keeps the row that the compaction has reached, and returns its new number. */
+  /** Records that the compaction keeps the row it is currently processing, and returns that row's new number. */
   keepCurrentRow(): number {
     this.#oldRows ??= new Column(8)
     this.#oldRows.set(this.count, this.nextOldRow)

@@ -64,7 +64,8 @@ export class ValueHeap {
     chunk.used += size
     chunk.live += size
     this.#liveBytes += size
-    // The chunk that is being filled is never compacted, so a chunk that has just stopped being filled may need it.
+    // If this write started a new chunk, check the previous one, because a chunk is never compacted while it is being
+    // filled.
     if (before !== 0 && before !== this.#currentChunkId) this.#compactIfSparse(before)
   }
 

@@ -7,8 +7,8 @@ export class Author {
   readonly name: string
   readonly hash: number
   /**
-   * With certificates, `credential` contains the author's incarnation and certificate, which all of its proofs start
-   * with. `sender` is the peer that the author's writes were received from.
+   * With certificates, `credential` contains the author's incarnation and certificate, and is the common prefix of the
+   * author's proofs of authorship. `sender` is the peer that the author's writes were received from.
    */
   readonly credential: Uint8Array | undefined
   readonly sender: string
@@ -50,7 +50,10 @@ export class Authors {
   readonly #byNumber: (Author | undefined)[] = [undefined]
   readonly #byId = new Map<string, Author>()
   readonly #freeNumbers: number[] = []
-  /** Maps a duplicate `Author` object to the equal one that has a number. */
+  /**
+   * If several `Author` objects are equal, only one of them is assigned a number. This maps each of the others to that
+   * one.
+   */
   readonly #duplicates = new WeakMap<Author, Author>()
 
   get size(): number {

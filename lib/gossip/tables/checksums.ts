@@ -65,7 +65,7 @@ export class Checksums {
     return this.#values >>> 0
   }
 
-  /** The deep checksum, which covers all values and deletions. It is 0 if there are none. */
+  /** The checksum of all values and deletions, or 0 if there are none. */
   get withDeletions(): number {
     return (this.#values + mixSigned(this.#deletions)) >>> 0
   }
@@ -108,7 +108,8 @@ export class Checksums {
   }
 
   /**
-   * Reads the output of `writeDifferingBuckets`. Returns the buckets in which the other peer may have something new.
+   * Reads another peer's bucket checksums, as written by `writeDifferingBuckets`. Returns the buckets whose checksums
+   * differ from the local ones.
    */
   compareBuckets(reader: Reader, isDeep: boolean): BucketSet {
     const buckets = new BucketSet()

@@ -17,7 +17,7 @@ export const spareIdsKey = '\0vspares'
 
 /** How long a joining peer waits to be given a counter writer ID. It still accepts one that arrives later. */
 const requestTimeoutMs = 2_000
-/** How long a leaving peer waits for the peer that takes over its writer IDs (the heir) to acknowledge them. */
+/** How long a leaving peer waits for the peer that takes over its writer IDs to acknowledge them. */
 const ackTimeoutMs = 1_000
 
 /** The dependencies of {@link IdHandoff}. */
@@ -28,7 +28,7 @@ export interface IdHandoffDeps {
   readonly outbox: Outbox
   readonly random: Random
   readonly repairReceiver: Pick<TableRepairReceiver, 'enqueue' | 'isBusy'>
-  /** Sets `sparesKey` in the local log, or deletes it if the value is undefined. */
+  /** Sets `spareIdsKey` in the local log, or deletes it if the value is undefined. */
   advertiseSpares(value: Uint8Array | undefined, now: number): void
   /** Postpones dropping the connection to a member that has left. */
   keepConnection(leaver: string, now: number): void
@@ -60,8 +60,8 @@ export interface IdHandoffDeps {
 export class IdHandoff {
   readonly #deps: IdHandoffDeps
   /**
-   * The leaving members whose writer IDs this peer accepts, because it received their final tables before it started
-   * leaving itself.
+   * The leaving members whose writer IDs this peer accepts. A member is added if its final tables arrive before this
+   * peer has started to leave.
    */
   readonly #claimedMembers = new WeakSet<Member>()
   #request: IdRequest | undefined
@@ -95,7 +95,7 @@ export class IdHandoff {
 
   /**
    * Returns whether the pending request for a writer ID can still succeed. If the ID has arrived but fetching its
-   * holder's tables was interrupted, fetches them again.
+   * sender's tables was interrupted, fetches them again.
    */
   #continueRequest(): boolean {
     if (this.#request?.holder.isLive !== true) return false
@@ -128,8 +128,8 @@ export class IdHandoff {
   }
 
   /**
-   * Accepts the requested writer ID. Called once this peer has all table entries that the ID's previous holder had when
-   * it sent the ID.
+   * Accepts the requested writer ID. Called once this peer has all table entries that the sender of the ID had when it
+   * sent it.
    */
   onTablesFetched(request: IdRequest, now: number): void {
     if (request !== this.#request || request.id === undefined) return
@@ -205,8 +205,8 @@ export class IdHandoff {
   }
 
   /**
-   * Handles a `claimsIds` message. The first live member to claim the writer IDs gets them. It already has their
-   * counter shares, so it can pass the IDs on even if it starts leaving before they arrive.
+   * Handles a `claimsIds` message. The first live member to claim the writer IDs gets them. That member already has
+   * their counter shares, so it can pass the IDs on even if it starts leaving before the IDs arrive.
    */
   onClaim(sender: Member, now: number): void {
     if (this.#idRecipient?.isLive === true || !sender.isLive) return

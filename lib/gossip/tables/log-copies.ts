@@ -8,8 +8,8 @@ import { State, type TableEntry, type Table } from './table.js'
 import { compareRecords, type RecordRange } from './winner.js'
 
 /**
- * `settleMs` is how long to wait for a table entry to appear in some peer's log before copying it to the local log.
- * `passIntervalMs` is the interval between scans of the tables for such entries.
+ * `copyDelayMs` is how long to wait for a table entry to appear in some peer's log before copying it to the local log.
+ * `scanIntervalMs` is the interval between scans of the tables for such entries.
  */
 const copyDelayMs = 500
 const scanIntervalMs = 2_000
@@ -64,8 +64,8 @@ export class LogCopies {
   }
 
   /**
-   * Whether logs must keep their table records, because a peer on an earlier release may still have them and would miss
-   * their removal.
+   * Whether logs must keep their table records. A peer on an earlier release may still have those records, and wouldn't
+   * learn that they had been dropped.
    */
   mustKeepRecords(now: number): boolean {
     const mayLive = (member: Member): boolean =>
@@ -167,9 +167,9 @@ export class LogCopies {
   }
 
   /**
-   * Reconciles a table entry with the local log. Deletes the local record if another live peer's log covers the entry.
-   * If no live peer's log has it and `task` is `copy`, copies it to the local log. Returns false if the entry still
-   * needs a copy.
+   * Reconciles a table entry with the local log. If another live peer's log carries the entry, deletes the redundant
+   * local record. If no live peer's log has the entry and `task` is `copy`, copies it to the local log. Returns false
+   * if the entry still needs to be copied.
    */
   #reconcileRow(table: Table, row: number, live: readonly Member[], task: 'copy' | 'check', now: number): boolean {
     const storedKey = table.prefix + table.keyAt(row)
@@ -184,8 +184,8 @@ export class LogCopies {
       if (carrier !== self && recordIn(self) !== undefined) this.#localLog.withdraw(storedKey, now)
       return true
     }
-    // An expired value usually needs no copy, because a 1.1.0 peer expires values on its own. It needs the deletion
-    // only to override a record that is still in a log.
+    // An expired value usually needs no copy, because peers on release 1.1.0 expire values on their own. They need its
+    // tombstone only to override a record that is still in some log.
     const isIdle = entry.state === State.expired && this.#memberList.members().every((member) => !recordIn(member))
     if (isIdle || entry.deadline <= now) return true
     return task === 'copy' && this.#localLog.copy(storedKey, this.#encodeCopy(entry), entry.deadline, now)

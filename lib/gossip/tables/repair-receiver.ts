@@ -22,19 +22,19 @@ const maxSourceTimeoutMs = 96_000
 /** The delay before retrying a table repair after the other peer responded that it was busy. */
 const busyRetryDelayMs = 100
 /**
- * The maximum number of peers that are queued to fetch table entries from. A leaving peer is always queued, because it
+ * The maximum number of queued repairs, one per peer. A repair from a leaving peer is always queued, because that peer
  * is waiting for confirmation.
  */
 const maxQueuedRepairs = 4
 const maxSilentSources = 64
 /**
- * A table repair requests its checksum buckets in several rounds, each sized to the link's speed. The first round
- * requests only this many, since their size is unknown.
+ * A table repair fetches its checksum buckets (groups of keys) in several request-response rounds, each sized to the
+ * link's speed. The first round requests only this many buckets, since their size is still unknown.
  */
 const firstRequestBuckets = 64
 /**
- * Once a round would be this large, it requests all remaining buckets. The sender's backlog limit then keeps call
- * latency low.
+ * Once the next response is expected to be this large, the repair requests all remaining checksum buckets together. The
+ * sender's backlog limit then keeps call latency low.
  */
 const requestAllThresholdBytes = 1 << 20
 /** The maximum batch size, which fits one value at the highest allowed `maxValueBytes`. */
@@ -45,8 +45,8 @@ export interface RepairOptions {
   /** Whether deletions are compared too. */
   readonly isDeep: boolean
   /**
-   * Whether to fetch entries that are still in logs too, because those logs will not deliver them to this peer. A deep
-   * repair always fetches them.
+   * Whether to also fetch entries that are still in logs, because those logs will not deliver them to this peer. A
+   * repair with `isDeep` always fetches them.
    */
   readonly bypassesLogs?: boolean
   /**
@@ -62,8 +62,8 @@ export interface RepairOptions {
    */
   readonly offeredIdsFrom?: Member | undefined
   /**
-   * The request for a counter writer ID that the other peer has responded to. The ID can be used once this repair has
-   * finished.
+   * Set if the other peer has responded to this peer's request for a counter writer ID. The ID can be used once this
+   * repair has finished.
    */
   readonly idRequest?: IdRequest | undefined
 }
@@ -83,7 +83,7 @@ interface Repair {
   number: number
   receiver: RepairBatchReceiver
   entries: EntryReader
-  /** The buckets that remain for later rounds. */
+  /** The checksum buckets that haven't been requested yet. */
   rest: BucketSet | undefined
   /**
    * Whether the local tables were empty when the repair started, in which case its requests don't list the entries that
@@ -92,8 +92,8 @@ interface Repair {
   readonly wasEmpty: boolean
   readonly window: PullWindow
   /**
-   * `roundBuckets` is the maximum number of buckets in this round. `bytes` and `partCount` track what has arrived in
-   * it.
+   * `roundBuckets` is the maximum number of checksum buckets in the current request. `bytes` and `partCount` track how
+   * much of its response has arrived.
    */
   roundBuckets: number
   bytes: number
@@ -130,15 +130,15 @@ export class TableRepairReceiver {
   readonly #deps: TableRepairReceiverDeps
   readonly #queuedRepairs = new Map<string, RepairOptions>()
   /**
-   * By peer name, the doubled response timeout for each peer whose latest table repair timed out. `onSourceLost`
-   * explains when an entry is removed.
+   * The doubled response timeouts of the peers whose latest table repair timed out, by peer name. See `onSourceLost`
+   * for when they are removed.
    */
   readonly #extendedTimeouts = new Map<string, number>()
   #currentRepair: Repair | undefined
   #nextRepairNumber: number
   #pausedUntil = -Infinity
 
-  /** `first` is the number of the first repair, which differs between incarnations. */
+  /** `first` is the number to give the first repair. It differs between incarnations. */
   constructor(deps: TableRepairReceiverDeps, first: number) {
     this.#deps = deps
     this.#nextRepairNumber = first
@@ -148,7 +148,9 @@ export class TableRepairReceiver {
     return this.#currentRepair !== undefined || this.#queuedRepairs.size > 0
   }
 
-  /** Whether a repair is in flight that started when the local tables were empty. */
+  /**
+   * Whether the repair in flight is this peer's first copy of the tables, meaning that they were empty when it started.
+   */
   get isFirstCopy(): boolean {
     return this.#currentRepair?.wasEmpty === true
   }
@@ -166,7 +168,7 @@ export class TableRepairReceiver {
   /**
    * Whether the connection to `source` is busy with the repair in flight, and should be kept open. Returns false after
    * a timeout, because the connection may be broken. Also returns false while the repair is queued behind broadcasts,
-   * which a new connection would skip.
+   * because reconnecting would discard that backlog.
    */
   isAwaitingResponse(source: string): boolean {
     const repair = this.#currentRepair
@@ -202,9 +204,9 @@ export class TableRepairReceiver {
   }
 
   /**
-   * Cancels any repair from a peer that has stopped or whose connection has closed. A peer that has left keeps its
-   * extended timeout for the next attempt at its handoff, because a timeout is what closes the connection to such a
-   * peer.
+   * Cancels any repair from a peer that has stopped or whose connection has closed. If the peer has left gracefully,
+   * its extended timeout is kept for its next attempt to hand off its tables, because the connection to such a peer is
+   * closed by a timeout.
    */
   onSourceLost(source: string, { hasLeft }: { hasLeft: boolean }): void {
     if (hasLeft) dropOldest(this.#extendedTimeouts, maxSilentSources)
@@ -240,8 +242,8 @@ export class TableRepairReceiver {
       activeAt: now,
       broadcastBytes: 0,
       window,
-      // Request everything in one round if the other peer is leaving and has no time for more, or if each round would
-      // delay the logs that an earlier release is pushing.
+      // Fetch all buckets with a single request in two cases: if the other peer is leaving and has no time for several
+      // requests, or if each request would delay the logs that a peer on an earlier release is pushing.
       roundBuckets: options.isHandoff === true || !this.#deps.allowsPulls(source) ? bucketCount : firstRequestBuckets,
       wasEmpty: store.isEmpty,
       ...this.#createRequestState(source),
@@ -313,8 +315,8 @@ export class TableRepairReceiver {
   }
 
   /**
-   * Requests the entries in as many of these buckets as fit in one round. The request lists the hashes (fingerprints)
-   * of the local entries, so that those aren't sent.
+   * Requests the entries in these checksum buckets, up to `roundBuckets` buckets at a time. The request lists the
+   * hashes (fingerprints) of the local entries, so that the other peer doesn't send those.
    */
   #requestBuckets(repair: Repair, wanted: BucketSet): void {
     const { store } = this.#deps
@@ -358,17 +360,17 @@ export class TableRepairReceiver {
 
 function chooseScope({ options, wasEmpty, rest }: Repair, buckets: BucketSet): number {
   if (!options.isDeep && options.bypassesLogs !== true) return Scope.outsideLogs
-  // `Scope.all` needs the `pulls` extension. That is safe here, because an empty receiver uses several rounds only if
-  // the other peer supports it.
+  // `Scope.all` requires the `pulls` extension. No check is needed here, because a receiver with empty tables splits a
+  // repair into several requests only if the other peer supports that extension.
   const isFirstOfSeveral = wasEmpty && rest !== undefined && buckets.has(0)
   return isFirstOfSeveral ? Scope.all : Scope.buckets
 }
 
-/** Returns how many buckets to request in the next round, based on the throughput of the last one. */
+/** Returns how many checksum buckets to ask for in the next request, based on the throughput of the last response. */
 function getNextBucketCount({ window, roundBuckets, bytes, partCount }: Repair, now: number): number {
   window.close(now)
-  // The sender scans all its rows in every round. If the parts were mostly empty, the time went into that scan rather
-  // than a slow link, so treat them as full.
+  // The sender scans all its rows for every request. If the response messages were mostly empty, that scan was the
+  // bottleneck rather than the link, so size the next request as if they had been full.
   const fullBytes = partCount * thresholds.transferBatchBytes
   const nextBytes = Math.max(window.open(now), 2 * bytes < fullBytes ? fullBytes : 0)
   return nextBytes >= requestAllThresholdBytes ? bucketCount : Math.ceil((roundBuckets * nextBytes) / bytes)

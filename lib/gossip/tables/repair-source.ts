@@ -21,8 +21,8 @@ const maxFingerprintListBytes = 16 << 20
 /** A repair that makes no progress for this long is assumed to have lost its receiver. */
 const repairIdleTimeoutMs = 30_000
 /**
- * Repairs run in slices with a limited number of steps. Scanning `rowsPerStep` rows, or sending `bytesPerStep` bytes,
- * is one step.
+ * Repairs do a limited number of steps of work at a time, so that they don't block the event loop. One step scans
+ * `rowsPerStep` rows, or sends `bytesPerStep` bytes.
  */
 const rowsPerStep = 8
 const bytesPerStep = 128
@@ -160,8 +160,8 @@ export class TableRepairSource {
       repair.backlogBytes += bytes
       repair.activeAt = this.#now
       if (sender.isIdle && entries.isDone) this.stop(repair.peer)
-      // A batch contains its entries' remaining TTLs, so it was encoded and sent without yielding. Yield for all of
-      // that work now.
+      // The batch had to be encoded and sent without yielding, because it contains its entries' remaining TTLs. Make up
+      // for that now by yielding once per step of work.
       for (let steps = rows / rowsPerStep + bytes / bytesPerStep; steps >= 1; steps--) yield
     }
     repair.isScheduled = false

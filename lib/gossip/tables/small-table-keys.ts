@@ -40,7 +40,7 @@ export class RowPool extends RowColumns {
     return this.hashes.at(row) !== deletedHash
   }
 
-  /** Verifies the invariants in self-check mode; see `CheckedTable`. */
+  /** Verifies the invariants in self-check mode; see `SelfChecking`. */
   check(): number {
     return this.rowCount + this.keys.check(this) + this.heap.check(this)
   }

@@ -38,9 +38,11 @@ export const Step = {
 export type Step = (typeof Step)[keyof typeof Step]
 
 /**
- * Which entries a repair request (the `held` message) asks for. `outsideLogs` skips entries that a log will still
- * deliver, and `buckets` includes them. `all`, which requires the `pulls` extension, also says that the requester's
- * tables are empty, so tables that fit in `firstRoundBytes` are sent whole.
+ * Which entries a repair request (the `held` message) asks for:
+ * - `outsideLogs` skips entries that a log will still deliver.
+ * - `buckets` includes those entries.
+ * - `all` includes them too, and says that the requester's tables are empty, so tables that fit in `firstResponseBytes`
+ *   are sent whole. It requires the `pulls` extension.
  */
 export const Scope = { outsideLogs: 0, buckets: 1, all: 2 } as const
 export const firstResponseBytes = 64 << 10

@@ -21,8 +21,8 @@ import { compareWrites, type ComparableWrite, type RecordRange } from './winner.
 const defaultTombstoneTtlMs = 24 * 3_600_000
 
 /**
- * The state of a table entry. `expired` is a deletion that was left by an expired value. If that value had replaced one
- * that would have lasted longer, it leaves `deleted` instead.
+ * The state of a table entry: a value, or one of two kinds of tombstone. A value whose TTL has passed normally becomes
+ * `expired`. It becomes `deleted` instead if it had overwritten a value that would have lasted longer.
  */
 export const State = { value: 0, deleted: 1, expired: 2 } as const
 
@@ -87,8 +87,8 @@ export class Table implements TimerOwner {
   /** Incremented on every change, so that a result computed from all keys can be cached. */
   changes = 0
   /**
-   * How long this peer remembers that a key has expired, in milliseconds. Its own deletions last just as long, unless
-   * `persistShared` extends them.
+   * How long the tombstone of an expired key is kept, in milliseconds. The same period applies to keys that this peer
+   * deletes, unless `persistShared` extends it.
    */
   deletionMs = defaultTombstoneTtlMs
   /** Whether the store keeps the table when it is empty. */
@@ -99,8 +99,8 @@ export class Table implements TimerOwner {
   sweepAt = Infinity
   changesUntilCheck = 0
   /**
-   * The value that `sweepAt` gets when the current sweep ends: the earliest deadline among the deletions that the sweep
-   * has kept, or that were added since it started.
+   * While a sweep is running, the earliest deadline among the deletions that it has kept or that were added since it
+   * started. This becomes `sweepAt` when the sweep ends.
    */
   #nextSweepAt = Infinity
   readonly #deps: TableDeps
@@ -295,8 +295,8 @@ export class Table implements TimerOwner {
   }
 
   #replaceRow(row: number, write: Write): void {
-    // Retain the author first. If this row is its only entry, releasing the row would free the author's number, and
-    // `#storeInRow` would assign another.
+    // Take a reference to the author first. If this row is the author's only entry, releasing the row would free the
+    // author's number, and `#storeInRow` would assign a new one.
     const author = this.#deps.authors.retain(write.author)
     this.#releaseRow(row)
     this.#storeInRow(row, write, this.keyHashAt(row))
@@ -433,7 +433,7 @@ export class Table implements TimerOwner {
     this.#columns = columns
   }
 
-  /** Verifies the invariants in self-check mode; see `CheckedTable`. */
+  /** Verifies the invariants in self-check mode; see `SelfChecking`. */
   check(): number {
     let size = 0
     for (const row of this.rows()) {

@@ -12,8 +12,8 @@ const maxIdBytes = 14
 const idPattern = /^[0-9a-z]{2,}$/
 
 /**
- * A joining peer's request for a counter writer ID. `id` is set when the ID arrives, but can't be used until the tables
- * of its previous `holder` have been fetched.
+ * A joining peer's request for a counter writer ID. `holder` is the member that was asked for one. `id` is set when the
+ * ID arrives, but can't be used until that member's tables have been fetched.
  */
 export interface IdRequest {
   readonly holder: Member
@@ -21,19 +21,20 @@ export interface IdRequest {
 }
 
 /**
- * The writer IDs that this process holds. A counter's shares are keyed by writer ID, so two holders of one ID would
- * overwrite each other's increments. Only the `counterHandoff` option moves IDs between processes; see `id-handoff.ts`.
+ * The writer IDs that this process holds. A counter's shares are keyed by writer ID, so two processes with the same ID
+ * would overwrite each other's increments. Only the `counterHandoff` option moves IDs between processes; see
+ * `id-handoff.ts`.
  *
  * The local tables always have the latest shares for every ID in this object. Both the IDs and the tables are retained
  * when the peer stops.
  */
 export class WriterIds {
-  /** Whether this process has created an ID before it had joined. */
+  /** Whether this process generated a writer ID before joining the cluster. */
   hasCreatedIdBeforeJoin = false
   readonly #random: Random
   #currentId: string | undefined
   /**
-   * The ID that this process generated, until `retire` turns it into a spare. It is reused after `stop()` and
+   * The ID that this process generated, until `retireCurrentId` turns it into a spare. It is reused after `stop()` and
    * `start()`.
    */
   #createdId: string | undefined
@@ -69,16 +70,17 @@ export class WriterIds {
   }
 
   /**
-   * Whether the peer should request an ID from another peer, because without one it would have to generate one, or keep
-   * one that it generated before joining.
+   * Whether this peer should request a writer ID from another peer. Otherwise, it would have to generate a new ID, or
+   * keep the one that it generated before joining.
    */
   get needsId(): boolean {
     return this.spareCount === 0 && (!this.#hasJoined || this.#currentId === undefined)
   }
 
   /**
-   * Called when the peer has joined. Switches to a spare ID, if there is one. A spare isn't used earlier, because the
-   * peer may not know yet that the ID's shares have been deleted, and an increment would bring them back.
+   * Called when the peer has joined. Switches to an unused (spare) writer ID, if there is one. Using it any earlier
+   * would be unsafe: the peer may not know yet that the ID's counter shares have been deleted, and an increment would
+   * bring them back.
    */
   onJoined(): void {
     if (!this.#hasJoined) this.#currentId = this.#spareIds.pop() ?? this.#currentId
@@ -86,11 +88,11 @@ export class WriterIds {
   }
 
   /**
-   * Turns the current ID into a spare that can be handed off. Its shares then no longer change, even if the application
-   * restarts the peer and increments a counter.
+   * Stops using the current ID, and makes it a spare that can be handed off to another peer. Its counter shares then no
+   * longer change, even if the application restarts the peer and increments a counter.
    *
-   * An ID that was generated before the join isn't handed off. It has shares in only a few counters, and its next
-   * holder would add a share to every counter.
+   * An ID that was generated before the join isn't handed off. It has shares in only a few counters, and the next
+   * process to use it would add a share to every counter.
    */
   retireCurrentId(): void {
     const retired = this.#hasJoined ? this.#currentId : undefined

@@ -30,8 +30,8 @@ export const endOfRecords = 0xff
 const openingRecordBytes = 3 + capabilitiesKey.length + 8 + 1
 
 /**
- * The entries that every log starts with, called its opening: the metadata and the announced capabilities. Most logs
- * have no others.
+ * The entries that every log starts with, also called its opening: the metadata and the announced capabilities. Most
+ * logs have no other entries.
  */
 export interface LogOpening {
   readonly metadata: Uint8Array
@@ -174,8 +174,10 @@ export function skipRecords(
 }
 
 /**
- * Which entries a sender may replace with placeholders: none, those that exceed this peer's size limits, or also those
- * whose values the sender itself doesn't have.
+ * Which entries a sender may replace with placeholders:
+ * - `none`: no entries.
+ * - `oversized`: entries that exceed this peer's size limits.
+ * - `any`: oversized entries, and entries whose values the sender doesn't have.
  */
 export type AllowedOmissions = 'none' | 'oversized' | 'any'
 
@@ -310,7 +312,7 @@ export function startsWithMetadata(
   if (at + 3 > end || source[at] !== Kind.set || source[at + 1] !== 1 || source[at + 2] !== 0) return false
   reader.skip(3)
   const start = reader.skip(reader.length(maxEssentialBytes(limits)))
-  // Validate the capabilities record too, because `readOpening` applies the metadata only together with it.
+  // Validate the capabilities record too. If it were malformed, `readOpening` wouldn't apply the metadata either.
   if (proofs === undefined) readCapabilitiesRecord(reader)
   else {
     const value = source.subarray(start, reader.at)

@@ -70,7 +70,7 @@ export class LiveFeed {
   #pendingSample: Sample | undefined
   /** The queue state most recently sent to clients. */
   #queueState: QueueState | null = null
-  /** Cancels the next tick, or the remaining steps of the current one. */
+  /** Cancels the next feed update (tick), or the remaining steps of the current one. */
   #cancelTick: (() => void) | undefined
   #cancelSample: () => void = () => undefined
   #lastTickAt = -Infinity

@@ -26,7 +26,7 @@ export class MetricsHistory {
   readonly samples: Sample[] = []
   readonly #deps: MetricsHistoryDeps
   /**
-   * The time that each key received since the last sample took to arrive, in ms. Holds at most `maxDelaysPerSample`
+   * Propagation latencies, in ms, of the key updates received since the last sample. Holds at most `maxDelaysPerSample`
    * values.
    */
   #propagationDelays: number[] = []

@@ -7,7 +7,7 @@ import { scanCost } from './key-owners.js'
  */
 const maxScanCostPerTick = 20_000
 const maxScanCostPerPeer = 15_000
-/** Minimum delay before a peer's keys are counted again, per thousand keys. */
+/** Throttles recounts: for every thousand keys that a peer has, wait at least this long before counting them again. */
 const recountMsPerThousandKeys = 100
 
 interface FinishedCount {
@@ -36,7 +36,7 @@ export class KeyCounts {
   /** The last completed count for each known peer. */
   readonly #finishedCounts = new Map<string, FinishedCount>()
   readonly #partialCounts = new Map<string, PartialCount>()
-  /** How many more entries can be read in this tick. */
+  /** The scan budget left in the current feed update (tick), in the units of {@link scanCost}. */
   #remainingScanBudget = 0
 
   constructor(port: PeerPort) {

@@ -55,8 +55,8 @@ export class KeySearch {
   readonly #pendingChanges = new Map<string, Set<string>>()
   #pendingCount = 0
   /**
-   * How many more matching keys can be deleted before the search is rerun to refill the client's truncated result.
-   * Infinity if the result contains all matches.
+   * The number of deletions left until the search is rerun. The client only has the first matches, so deleted rows
+   * eventually have to be replaced. Infinity if the client has all matches.
    */
   #deletionsUntilRerun = Infinity
   /** The number of matches that the search found, plus the number of keys set since then. */
@@ -129,9 +129,9 @@ export class KeySearch {
   }
 
   /**
-   * Advances the recount of matching keys, and returns the new count once it is complete. A client with a truncated
-   * result can't maintain the count itself, because it can't tell whether an unfamiliar row is a new key or an update
-   * to a key that it never received.
+   * Continues recounting the matching keys, and returns the new count once it is complete. A client that only has the
+   * first matches can't maintain the count itself, because it can't distinguish a new key from an update to a key that
+   * it never received.
    */
   *#continueCount(): Generator<undefined, KeysPatch | undefined> {
     if (this.#isCountStale) this.#activeRecount ??= this.#recountAfterDelay()

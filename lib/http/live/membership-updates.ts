@@ -105,9 +105,9 @@ export class MembershipUpdates {
   }
 
   /**
-   * Whether a message's verdict still applies, which it does until the peer in question restarts or sends a newer
-   * heartbeat. This recomputes {@link MembershipMessage.stands} for a message whose log is gone, because that message
-   * can still be refuted.
+   * Whether the state reported in a message still applies, which it does until the reported peer restarts or sends a
+   * newer heartbeat. This recomputes {@link MembershipMessage.stands} for a message whose sender's log is gone, because
+   * the message can still be refuted.
    */
   #isUnrefuted({ about, incarnation, beat }: MembershipMessage): boolean {
     const subject = this.#deps.view.peer(about)

@@ -4,8 +4,8 @@
  *
  * 1. The client connects to `ws://peer/live`, optionally with the subprotocol {@link liveProtocol}, and sends `hello`.
  * 2. The peer responds with a `snapshot` of all tables.
- * 3. It then sends changes as a `delta`, at most once per {@link tickMs}. A value that changed several times is only
- *    sent once.
+ * 3. It then sends changes as a `delta`, at most once per {@link tickIntervalMs}. A value that changed several times is
+ *    only sent once.
  * 4. The client can send `want` to start a key search or subscribe to the activity stream.
  *
  * Nothing is sent to a slow client while its backlog is large. Once it catches up, it gets a snapshot instead of the
@@ -85,7 +85,10 @@ export interface FinishedJobsPage {
   readonly jobs: readonly JobStatusRow[]
   /** The cursor for the next page. Absent on the last page. */
   readonly next?: string
-  /** The number of recent outcomes, across all job names, that are searched. Older jobs are not listed. */
+  /**
+   * The search limit: only this many recent job outcomes, across all job names, are searched. Older jobs are not
+   * listed.
+   */
   readonly among: number
 }
 
@@ -251,9 +254,9 @@ export interface PeerRow {
    * How strongly the peer is suspected of having failed, or null if the feed's sender doesn't monitor its heartbeats.
    */
   readonly phi: number | null
-  /** When the peer stopped responding to data on its connection, or null if it is responsive. */
+  /** When the peer's connection became unresponsive, or null if it is responsive. */
   readonly muteSince: number | null
-  /** The latest version of this member's log that the feed's sender has replicated. */
+  /** How much of this peer's log the serving peer has replicated, as a log version. */
   readonly version: number
   /** Number of keys. Null if they have not been counted yet. */
   readonly keys: number | null
@@ -285,7 +288,10 @@ export interface MembershipUpdateRow {
   readonly verdict: 'suspect' | 'dead' | 'alive'
   /** Approximately when the message was sent. */
   readonly at: number
-  /** Whether the verdict still applies. It no longer does once the peer named in `about` shows a later sign of life. */
+  /**
+   * Whether the reported state (`verdict`) still applies. It stops applying once the peer named in `about` is seen to
+   * be alive after the report.
+   */
   readonly stands: boolean
 }
 
@@ -408,7 +414,10 @@ export interface QueueState {
 
 /** A key that matches the search. */
 export interface KeyRow {
-  /** The key's owner: a peer, or the key of a {@link SharedRow}. */
+  /**
+   * The key's owner: either a peer's name, or the ID of a shared data structure, such as `map settings` (see
+   * {@link SharedRow}).
+   */
   readonly peer: string
   readonly key: string
   /** A preview of the value. */
@@ -455,9 +464,15 @@ export interface ActivityEntry {
   readonly kind: ActivityKind
   /** The peer that sent the event, that owns the key, or that the membership message is about. */
   readonly peer: string
-  /** The event name or key. For kind `peer`, this is the state change, and for `rumour`, the verdict. */
+  /**
+   * The event name or key. If `kind` is `peer`, this is the peer's state change. If `kind` is `rumour` (a membership
+   * message), it is the reported state: `suspect`, `dead` or `alive`.
+   */
   readonly name: string
-  /** A preview of the value. For kind `rumour`, this is the name of the reporting peer. */
+  /**
+   * A preview of the value. If `kind` is `rumour` (a membership message), this is the name of the peer that sent the
+   * message.
+   */
   readonly text: string
 }
 

@@ -1,6 +1,6 @@
 import type { TablePatch } from './protocol.js'
 
-/** A row of a {@link Table}. Its fields are primitive values, so that changes can be sent field by field. */
+/** A row of a {@link FeedTable}. Its fields are primitive values, so that changes can be sent field by field. */
 export interface Row {
   readonly key: string
 }

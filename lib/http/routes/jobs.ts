@@ -45,8 +45,8 @@ const commonTaskRouteFields = {
 }
 
 /**
- * Returns whether a service's missing worker is likely to come back soon. If `target` is given, this applies to that
- * specific peer.
+ * Returns whether a service that has no worker is likely to get one again soon. If `target` is given, only that peer is
+ * considered.
  */
 export type IsTemporarilyUnavailable = (service: string, target: string | undefined) => boolean
 
@@ -67,8 +67,8 @@ export function jobRoutes(
     const isDurable = isDurableTask(work, exchange, name)
     const task = new Task(work, name, await exchange.body(), options, isTemporarilyUnavailable)
     if (isDurable) return enqueueTask(work, exchange, name, task.input)
-    // Wait for this peer to join if it knows of no workers yet. A proxy without health checks sends requests as soon as
-    // the port is open.
+    // If no worker is known yet, wait until this peer has joined the cluster. A proxy without health checks sends
+    // requests as soon as the TCP port is open.
     const joined = joining()
     if (joined !== undefined && work.workers(name).length === 0) {
       await raceTimeout(refSystemTimers, options.timeout ?? Infinity, joined, exchange.signal)
@@ -232,7 +232,7 @@ async function respondWithStream(task: Task, exchange: Exchange): Promise<void> 
   }
 }
 
-/** Responds immediately with a token, and stores the task's result under that token. */
+/** Responds immediately with a task ID (token), and later stores the task's result under that ID. */
 function respondAsync(task: Task, results: AsyncResults, exchange: Exchange): void {
   const cancelled = new AbortController()
   const result = results.add(() => cancelled.abort())
@@ -269,8 +269,8 @@ function warnAboutUnknownHeaders(exchange: Exchange): void {
   for (const name in exchange.request.headers) {
     if (!name.startsWith('x-telepathine-') || apiHeaderNames.includes(name)) continue
     const known = closestName(name, apiHeaders)
-    // Warn once per nearest known header rather than once per name, because a client can send any number of different
-    // names.
+    // Deduplicate warnings by the suggested header rather than by the unknown name, because a client can send any
+    // number of different names.
     warnOnce(`like ${known}`, `the unknown header ${describeValue(name)} is ignored: the nearest known is ${known}`)
     return
   }

@@ -178,7 +178,8 @@ function toDeadLetterRow(job: DeadJob, maxLength?: number): object {
 function toJobRow({ input, result, error, ...rest }: Partial<JobStatus>, maxLength: number | undefined): object {
   const shown = (value: unknown): unknown => (maxLength === undefined ? value : preview(value, maxLength))
   const thrown = error?.cause as Partial<RemoteError> | undefined
-  // Omit a stack that only contains the peer's name, as it does unless the worker enables the `stacks` option.
+  // Omit a placeholder stack trace. Unless the worker enables the `stacks` option, the trace only contains the peer's
+  // name.
   const stack = thrown?.stack?.endsWith(`at ${thrown.peer}`) === false ? thrown.stack : undefined
   return {
     ...rest,

@@ -3,10 +3,11 @@
  * can be read independently:
  *
  * ```text
- * length (4 bytes)  length check (4)  checksum (4)  metadata as JSON  entries, encoded as in a table repair
+ * length (4 bytes)  length check (4)  checksum (4)  metadata as JSON  entries
  * ```
  *
- * Files in future formats must also start with such a frame, so that this release can recognize and reject them.
+ * The entries have the same encoding as in anti-entropy for shared tables. Files in future formats must also start with
+ * such a frame, so that this release can recognize and reject them.
  */
 import { formatErrorMessage, currentFormat } from '../../common/disk/stored.js'
 import { mix32, updateChecksum, initialChecksum } from '../../common/pure/hash.js'
@@ -44,7 +45,10 @@ export interface Frame {
   readonly end: number
 }
 
-/** Writes a frame. It must be stored at `offset` in its file, because its length check depends on that position. */
+/**
+ * Encodes a frame into `writer`. The frame must be stored at `offset` in its file, because its header includes a hash
+ * of its length and that offset.
+ */
 export function writeFrame(writer: Writer, offset: number, metadata: FrameMetadata, entries: Uint8Array): void {
   const json = new Writer()
   json.text(JSON.stringify({ ...currentFormat('shared data'), ...metadata }))

@@ -189,8 +189,8 @@ export class Agent {
   }
 
   /**
-   * @internal Runs `load`, and advertises no routes until it has succeeded, because the agent may still need to connect
-   * or set up authorization.
+   * @internal Runs the agent's setup function, `load`. No routes are advertised until it has succeeded, because the
+   * agent may still need to connect or set up authorization.
    */
   async startUp(load: () => Promise<void>): Promise<void> {
     this.#isStarting = true
@@ -280,8 +280,8 @@ export class Agent {
 
   /** Stops advertising the agent. It keeps serving requests from its own peer. */
   #stopAdvertising(): void {
-    // Create the mapper now. If a running action created it after this agent's advertisement was removed, the mapper
-    // wouldn't discover this agent.
+    // Create this agent's own mapper now, in case a running action needs it. A mapper that is created after the
+    // advertisement has been removed wouldn't discover this agent.
     this.#mapper ??= new Mapper(this.#peer)
     this.#statusPublisher.stop()
   }
@@ -303,14 +303,15 @@ export class Agent {
   }
 
   /**
-   * Serves a request. This isn't an async generator, because the dispatcher would then free the concurrency slot as
-   * soon as the call ends, even if the action were still running.
+   * Serves a request. This method isn't an async generator, because the dispatcher frees a generator's concurrency slot
+   * as soon as the call ends, even if the action is still running.
    */
   async #serveRequest(input: unknown, call: Call): Promise<unknown> {
     const request = decodeRequest(input)
     if (request === undefined) throw new TelepathineError('ERR_VALUE', 'not a request')
     const action = this.#isStarting ? undefined : this.#routes.find(request.type)
-    // The mapper may still have an earlier incarnation's routes. This rejection makes it try another agent.
+    // The mapper may still be using the routes from this agent's previous incarnation. `ERR_DRAINING` makes the mapper
+    // try another agent.
     if (action === undefined) throw new TelepathineError('ERR_DRAINING', `${request.type} is not served by this agent`)
     const deliverable: Deliverable = Object.freeze({
       ...request,
@@ -384,7 +385,9 @@ export class Agent {
     }
   }
 
-  /** Runs an action, emits its intermediate results, and returns its final result after passing it through `seal`. */
+  /**
+   * Runs an action and emits its intermediate results. Resolves to the final result, as encoded by the `seal` function.
+   */
   async #runAction(
     action: Action,
     deliverable: Deliverable,

@@ -148,7 +148,8 @@ export class PushInbox {
     this.#waitingBytes += input.length
     call.emit('accepted').catch(() => undefined)
     push.cancelTimer = setLongTimeout(clock, remainingMs, () => this.#expirePush(push))
-    // Run the action in its own push's async context, rather than that of the push that freed the slot.
+    // Run the action in this push's async context. It would otherwise inherit the context of the push that freed the
+    // slot.
     const scope = new AsyncResource('telepathine:push')
     const start = (): void => void scope.runInAsyncScope(() => runHandler(push, () => this.#runPush(push)))
     push.leaveQueue = this.#router.server.runner.acquireJobSlot(this.#requestService, 'ordinary', start)
@@ -191,21 +192,21 @@ export class PushInbox {
       this.#waitingBytes -= push.request.bytes.length
     }
     push.settle(outcome)
-    // Don't report a push as lost if it was handed back to a mapper that is still connected, because the mapper will
-    // resend or report it.
+    // Don't report a push as lost if it was returned to a mapper that is still connected, because that mapper will
+    // either resend or report the push.
     const isReturned = outcome === 'ERR_DRAINING' && !push.call.signal.aborted
     if (outcome !== 'done' && !isReturned) this.#reportLoss(push, outcome)
   }
 
   /**
-   * Reports a lost push even if its mapper is still listening, because the mapper may exit before the reply arrives.
+   * Reports a lost push on this peer. This is done even if the push's mapper is still connected, because the mapper may
+   * exit before it receives the reply.
    */
   #reportLoss(push: AcceptedPush, code: PushFailure): void {
     const request = push.decode()
     if (request === undefined) return
     const { name } = this.#deps.port
-    // A push that was handed back to its mapper may have run too, because the mapper may have resent it to another
-    // agent.
+    // A push that was returned to its mapper may also have run, because the mapper may have resent it to another agent.
     const maybeExecuted = code === 'ERR_PEER_LOST' || code === 'ERR_DRAINING' || code === 'ERR_NO_WORKER'
     const reason = `${name} ${pushFailures[code]}`
     this.#deps.reporter.report(new LostPushError(request, code, reason, { peer: name, maybeExecuted }))

@@ -7,17 +7,17 @@ import type { Clock } from '../../common/time/clock.js'
 export const retryIntervalMs = 100
 
 /**
- * A queue of items that are waiting for the same agents. Items that an agent has rejected are older than unsent ones,
- * so they are sent first.
+ * A queue of items that are waiting for the same agents. Items that an agent has already rejected are sent first,
+ * because they are older than the unsent ones.
  */
 type BacklogQueue<T> = readonly [rejected: Set<T>, unsent: Set<T>]
 
 /**
- * Holds items until an agent has capacity for them. Items that need the same agents share a FIFO queue, called a lane,
- * and a blocked lane doesn't delay the others.
+ * Holds items until an agent has capacity for them. Items that need the same agents share a FIFO queue, identified by
+ * their `queueKey`. A blocked queue doesn't delay the others.
  */
 export class CapacityBacklog<T extends { readonly queueKey: string }> {
-  /** The non-empty lanes, by key. The mapper limits the total number of items. */
+  /** The non-empty queues, by key. The mapper limits the total number of items. */
   readonly #queues = new Map<string, BacklogQueue<T>>()
   readonly #clock: Clock
   readonly #send: (item: T) => boolean
@@ -30,7 +30,7 @@ export class CapacityBacklog<T extends { readonly queueKey: string }> {
     this.#send = send
   }
 
-  /** Whether any items are waiting in a lane. */
+  /** Whether any items are waiting in the queue with this key. */
   has(queueKey: string): boolean {
     return this.#queues.has(queueKey)
   }

@@ -4,13 +4,13 @@ import { retryIntervalMs } from './backlog.js'
 const defaultCapacity = 1_280
 
 /**
- * Estimates how many requests an agent can hold from one mapper. Other mappers share the agent, so each rejection
- * lowers the estimate, and each acceptance raises it.
+ * Estimates how many outstanding requests an agent will accept from this mapper. Other mappers use an unknown part of
+ * the agent's capacity, so the estimate is adaptive: each rejection lowers it, and each acceptance raises it.
  */
 export class CapacityEstimate {
   /**
-   * Maximum number of running and waiting requests on the agent. Undefined for an older agent that doesn't confirm
-   * pushes.
+   * The agent's advertised limit on running and waiting requests. Undefined for an agent on an older release, which
+   * also doesn't report the outcome of pushes.
    */
   capacity: number | undefined
   #limit = Infinity

@@ -10,7 +10,9 @@ import type { RequestSettings } from '../options.js'
 import type { DeliveryFailure, OutgoingRequest } from './outgoing-request.js'
 import type { AgentSelector } from './selectors.js'
 
-/** The maximum number of busy agents to try for a request, unless the request waits for capacity. */
+/**
+ * Maximum number of busy agents to try before a request fails. This doesn't apply to requests that wait for capacity.
+ */
 const maxBusyAttempts = 3
 
 /** The failure for a request that was waiting for capacity when its last agent disappeared. */
@@ -29,7 +31,10 @@ export interface DirectSenderDeps {
   onFailure(outgoing: OutgoingRequest, agent: string, failure: DeliveryFailure): void
   /** Called when the single agent selected for a request didn't start it, and no other agent is reachable. */
   onUnreachable(outgoing: OutgoingRequest, agent: string, failure: DeliveryFailure): void
-  /** Called when an agent returns a push that it had accepted. Returns a new pending request for the push. */
+  /**
+   * Called when an agent fails to finish a push that it had accepted. Returns a new pending request, so that the push
+   * can be resent.
+   */
   reopen(outgoing: OutgoingRequest): OutgoingRequest
 }
 
@@ -38,7 +43,7 @@ interface Delivery {
   outgoing: OutgoingRequest
   /** The agent's identity, as listed in the job's targets. */
   agent: string
-  /** Whether the request goes to a single agent, in which case another agent can replace it. */
+  /** Whether the request goes to a single agent. If so, it can fail over to another agent. */
   readonly isSingleTarget: boolean
   /**
    * Agents that must not be tried again, because they rejected the request or became unreachable. A busy agent is
@@ -53,8 +58,8 @@ interface Delivery {
 }
 
 /**
- * Sends requests and pushes directly to agents. Selects the agents, waits for capacity, and fails over if a request
- * wasn't started.
+ * Sends requests and pushes directly to agents. Selects the agents, waits until they have capacity, and fails over to
+ * another agent if the selected one didn't start the request.
  */
 export class DirectSender {
   readonly #deps: DirectSenderDeps
@@ -64,7 +69,8 @@ export class DirectSender {
 
   constructor(deps: DirectSenderDeps) {
     this.#deps = deps
-    // A retry must not run in the async context of the action whose push or request triggered it.
+    // Run retries outside the current async context, which may belong to an unrelated action whose push or request
+    // triggered the retry.
     this.#backlog = new CapacityBacklog(deps.clock, (delivery) => outsideRequest(() => this.#trySend(delivery)))
   }
 
@@ -104,8 +110,8 @@ export class DirectSender {
       cancelTimer?.()
       this.#deps.onFailure(outgoing, agent, failure)
     }
-    // Pass 0 as the default grace period rather than as an explicit one. If the mapper owns the queue, an explicit 0
-    // would also abort jobs that other shutdowns are waiting for.
+    // Stop the dispatchers with a default grace period of 0, rather than an explicit `grace: 0`. If the mapper owns the
+    // queue, an explicit 0 would also abort jobs that other components are waiting for as they shut down.
     const { pushes, requests } = this.#deps
     await Promise.all(
       [pushes, requests].map((work) => getDispatcherInternals(work).lifecycle.shutdown.stop(undefined, 0)),
@@ -194,8 +200,8 @@ export class DirectSender {
     agent.outstanding--
     this.#backlog.retrySoon()
     if (error === undefined) return isAccepted ? undefined : agent.capacityEstimate.recordAccepted(agent.outstanding)
-    // The mapper is stopping, but that isn't a failure. The agent still runs a push that it has accepted, and reports
-    // it as lost if it can't.
+    // It isn't a failure if the mapper stops after the agent has accepted a push. The agent either runs the push or
+    // reports it as lost.
     if (isAccepted && error.code === 'ERR_STOPPED') return
     if (isAccepted) {
       delivery.outgoing = this.#deps.reopen(outgoing)
@@ -249,8 +255,8 @@ export class DirectSender {
 }
 
 /**
- * Whether another agent can replace a full one. This isn't allowed with an explicit target, `all` or a selector
- * function.
+ * Whether a request can be redirected to another agent if the selected one is at capacity. This isn't allowed with an
+ * explicit target, the `all` selector or a selector function.
  */
 function canUseAnyAgent({
   isSingleTarget,

@@ -107,7 +107,10 @@ export class Mapper {
   readonly #shutdown: LayerShutdown
   #isOpen = false
   #isStopped = false
-  /** What `stop()` waits for: only for pushes to reach an agent or the queue, or for all requests to complete. */
+  /**
+   * The condition that `stop()` waits for. By default, pushes only need to reach an agent or the queue. With an
+   * explicit `grace`, all requests must complete.
+   */
   #drainCondition: DrainCondition = 'handed over'
 
   /**
@@ -124,7 +127,7 @@ export class Mapper {
     const onFailure = (outgoing: OutgoingRequest, agent: string, failure: DeliveryFailure): void =>
       this.#failRequest(outgoing, agent, failure)
     const work = new Dispatcher(peer, queue === undefined ? {} : { queue })
-    // This dispatcher needs no practical limit, because the agents' capacity already bounds the number of pushes in
+    // Set an effectively unlimited `maxPending`, because the agents' capacity already bounds the number of pushes in
     // flight.
     const pushes = new Dispatcher(peer, { maxPending: 10_000_000 })
     for (const each of [work, pushes]) getDispatcherInternals(each).lifecycle.detach()
@@ -161,7 +164,8 @@ export class Mapper {
       },
     })
     this.#removeShutdownHooks = this.#port.shutdown.add({
-      // A pending request's callback runs outside any handler, and may make more calls.
+      // Report pending requests as unfinished work. Their callbacks run outside any service handler, and may make more
+      // calls.
       hasWorkOutsideHandlers: () => this.#pendingRequests.size > 0,
       flush: () =>
         this.#pendingRequests.hasReached('handed over')
@@ -279,7 +283,9 @@ export class Mapper {
     return this.#shutdown.stop(undefined, ms)
   }
 
-  /** @internal Ends the grace period of the current shutdown, or of a future one. */
+  /**
+   * @internal Ends the shutdown grace period immediately. If shutdown hasn't started yet, it won't have a grace period.
+   */
   endGrace(): void {
     this.#shutdown.abort()
   }
@@ -399,7 +405,8 @@ export class Mapper {
     const { job, settings, hasCallback, isPush } = outgoing
     if (!settings.offlineFailsafe) {
       if (!isPush || failure !== unreachableFailure) return this.#failRequest(outgoing, agent, failure)
-      // Keep the push waiting, so that a single stall or restart of the agent doesn't lose every push in the backlog.
+      // Hold the push in the offline queue, so that a single stall or restart of the agent doesn't lose every push in
+      // the backlog.
       job.removeTarget(agent)
       const ms = Math.min(this.#settings.agentTimeoutMs, (outgoing.dueAt ?? Infinity) - this.#port.clock.now())
       return this.#offlineQueue.add(outgoing, ms, () => this.#failRequest(outgoing, agent, failure))
@@ -410,7 +417,7 @@ export class Mapper {
     else this.#waitForAgent(outgoing)
   }
 
-  /** Makes a push pending again after an agent that had accepted it failed to finish it. */
+  /** Tracks a push as pending again, because the agent that accepted it failed to finish it. */
   #markPushPendingAgain(outgoing: OutgoingRequest): OutgoingRequest {
     const reopened = { ...outgoing, job: this.#createJob(outgoing.job.type, outgoing.job.token, outgoing.settings) }
     this.#pendingRequests.add(reopened)
@@ -426,8 +433,8 @@ export class Mapper {
   }
 
   /**
-   * Handles the peer stopping. Requests that are waiting for an agent are kept, because the peer may restart. An error
-   * reports their number, in case the process exits instead.
+   * Handles the shutdown of the underlying peer. Requests that are waiting for an agent are kept, because the peer may
+   * restart. The process might exit instead, so an error reports how many requests are waiting.
    */
   #handlePeerStopped(): void {
     const message = `${this.identity} was stopped`

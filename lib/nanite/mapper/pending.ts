@@ -5,8 +5,8 @@ import type { Job } from './job.js'
 import type { OutgoingRequest } from './outgoing-request.js'
 
 /**
- * Once the pending requests reach `maxPendingRequests` or `maxPendingBytes`, a mapper rejects new ones that might have
- * to wait.
+ * Limits on the number and total size of a mapper's pending requests. Once either is reached, the mapper rejects new
+ * requests that might have to wait.
  */
 const maxPendingRequests = 100_000
 const maxPendingBytes = 2 ** 30
@@ -22,7 +22,7 @@ export class PendingRequests {
   readonly #clock: Clock
   /** The size of each request, in bytes. */
   readonly #requestSizes = new Map<Job, number>()
-  /** Requests on their way to an agent or to the queue. Once they arrive, they run even without the mapper. */
+  /** Requests that are in transit to an agent or to the queue. Once they arrive, they run even if the mapper stops. */
   readonly #inTransit = new Set<Job>()
   readonly #waiters = new Set<{ readonly goal: DrainCondition; end(): void }>()
   #totalBytes = 0

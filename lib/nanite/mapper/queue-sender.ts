@@ -60,8 +60,8 @@ export class QueueSender {
       pending.setInTransit(job, false)
       if (!outgoing.hasCallback && this.#awaitingOutcome.has(outgoing)) {
         job.addResult('', undefined)
-        // Without a callback, the outcome matters only if the job can expire, because an expired job must be reported
-        // as lost.
+        // If there is no callback, keep waiting for the outcome only if the job can expire, because an expired job must
+        // be reported as lost.
         if (!expires) return void this.#awaitingOutcome.delete(outgoing)
       }
       this.#handleOutcome(outgoing, await work.outcome(stored, { timeout: Infinity, signal: controller.signal }))
@@ -91,8 +91,8 @@ export class QueueSender {
   }
 
   /**
-   * Stops waiting for a request's outcome and reports a failure, noting that the request may still run from the queue.
-   * A push that is known to be stored isn't reported when the mapper stops.
+   * Stops waiting for a request's outcome, and reports a failure with `maybeExecuted` set, because the request may
+   * still run from the queue. If the mapper is stopping, no failure is reported for a push that is known to be stored.
    */
   #failRequest(outgoing: OutgoingRequest, agent: string, code: DeliveryFailure['code'], message: string): void {
     this.#awaitingOutcome.get(outgoing)?.abort()

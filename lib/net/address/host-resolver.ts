@@ -18,8 +18,8 @@ type HostCallback = (error: NodeJS.ErrnoException | null, addresses: readonly Lo
  */
 const minRetryDelayMs = 500
 /**
- * The maximum delay after a failed lookup. It is well below 5 s, which is how long a restarted seed with a hostname
- * waits for other peers to connect.
+ * The maximum retry delay after a failed lookup. It must be well below 5 s, because a seed that restarts behind a
+ * hostname waits only that long for other peers to connect.
  */
 const maxRetryDelayMs = 1_500
 /** A lookup that takes longer than this to fail is considered slow. */

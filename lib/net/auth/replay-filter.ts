@@ -23,8 +23,8 @@ interface SlidingWindow {
 /**
  * Accepts each of a sender's sequence numbers only once, using IPsec's sliding window (RFC 6479).
  *
- * A sender is evicted after being silent for one to two `rotationIntervalMs`. By then, the caller must reject its old
- * datagrams based on their age.
+ * A sender's window is evicted after the sender has been silent for between one and two times `rotationIntervalMs`. To
+ * prevent replays after that, the caller must also reject datagrams whose timestamps are too old.
  */
 export class ReplayFilter {
   readonly #rotationIntervalMs: number

@@ -53,8 +53,8 @@ export class Acceptor {
   readonly #handlers: AcceptorHandlers
   readonly #connectionLimit: ConnectionLimit
   /**
-   * Sockets whose protocol is unknown or whose TLS handshake is unfinished, each with the function that `close` calls
-   * for it.
+   * Sockets whose protocol is still unknown or whose TLS handshake is unfinished. Each maps to a cleanup function that
+   * runs if the acceptor closes.
    */
   readonly #pendingSockets = new Map<Socket, () => void>()
   readonly #httpSockets = new Set<Socket>()
@@ -173,7 +173,7 @@ export class Acceptor {
     for (const socket of this.#httpSockets) socket.destroy()
   }
 
-  /** Reads until the first bytes reveal the protocol. Returns a function that stops waiting before the timeout. */
+  /** Reads from a socket until its first bytes identify the protocol. Returns a function that ends the wait early. */
   #detectProtocol<P>(
     socket: Socket,
     find: (bytes: Uint8Array) => P | undefined,

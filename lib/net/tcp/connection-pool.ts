@@ -50,7 +50,8 @@ const dialDelayMs = 300
 const minStableConnectionMs = 1_000
 
 /**
- * The maximum time to wait for pending connections when the port closes. They are checked every `settlePollIntervalMs`.
+ * The maximum time to wait for pending connections when the port closes. They are checked every
+ * `pendingPollIntervalMs`.
  */
 const pendingWaitTimeoutMs = 500
 const pendingPollIntervalMs = 5
@@ -58,10 +59,16 @@ const pendingPollIntervalMs = 5
 /** The number of event loop iterations needed to read a connection's pending data and then see that it has closed. */
 const closeDetectionIterations = 3
 
-/** How long {@link ConnectionPool.progressOf} keeps reporting an event. */
+/**
+ * How long {@link ConnectionPool.progressOf} keeps returning `receiving` or `failing` after the activity or failure
+ * that caused it.
+ */
 const progressWindowMs = 5_000
 
-/** An upload smaller than this doesn't delay a request for long, even on a slow link. */
+/**
+ * A connection that has sent at least this many bytes may have a request queued behind an upload, so a slow response
+ * doesn't show that it is failing. A smaller upload causes little delay, even on a slow link.
+ */
 const largeUploadBytes = 32 << 10
 
 const maxOwnAddresses = 64
@@ -149,7 +156,8 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
       if (name === this.#options.name) continue
       const link = this.#links.getOrCreate(name)
       link.keepConnected = true
-      // Usually both peers want the connection. If both dialed, one of the two connections would have to be closed.
+      // Both peers usually want this connection. To avoid duplicate connections, the peer whose name sorts higher
+      // delays its dial.
       if (this.#options.name > name) this.#deferDial(link)
       else this.#dial(link)
     }
@@ -319,8 +327,8 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     this.#helloCallbacks.get(connection)?.()
     if (!connection.isOutbound) this.#sendHello(connection)
     if (hello.instance === this.#instanceId) {
-      // We connected to ourselves. If the socket is even its own remote end (a TCP self-connect), no process is
-      // listening on that port, so treat it as refused.
+      // This peer has connected to itself. If both ends are the same socket (a TCP self-connect), no process is
+      // listening on that port, so treat the connection as refused.
       const how = connection.isSelfConnected ? 'refused' : 'unreachable'
       if (dialledLink !== undefined) this.#onDialFailed(dialledLink, how)
       else connection.finish()
@@ -348,8 +356,8 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     this.#scheduleFlush(link)
     const current = link.connection
     const isSameInstance = current?.hello?.instance === hello.instance
-    // Distinguish two peers dialing each other at the same time from a reconnect. A peer that reconnects has abandoned
-    // the first connection, along with any frames in flight on it.
+    // A second connection means either that both peers dialed at the same time, or that the other peer has reconnected.
+    // After a reconnect, any frames in flight on the first connection are lost.
     const haveCrossed = connection.isOutbound || performance.now() - link.connectedAtMs < minStableConnectionMs
     const isUninterrupted = isSameInstance && haveCrossed && current?.unansweredMs === 0
     if (
@@ -481,8 +489,8 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     link.keepConnected = this.#keepList.has(name)
     connection.link = link
     if (dialledLink === undefined || dialledLink === link) return link
-    // The peer responded under a different name than we dialed. If we dialed a peer from the `keep` list, another peer
-    // has taken over its address. Otherwise, the address is an alias.
+    // The peer that responded has a different name from the address that was dialed. If that address belongs to a peer
+    // in the `keep` list, another peer has taken it over. Otherwise, the address is an alias.
     if (dialledLink.keepConnected) this.#onDialFailed(dialledLink, 'unreachable')
     else this.#links.merge(dialledLink, link)
     return link

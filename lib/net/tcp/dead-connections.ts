@@ -30,7 +30,7 @@ interface UnansweredConnection {
  * Returns the connections that no longer reach their peer. Firewalls and NATs drop connections silently, and TCP would
  * keep retransmitting for 15 minutes.
  *
- * @param deadMs the limit for `unansweredMs` if the OS reports no unacknowledged bytes
+ * @param deadMs the response timeout for a connection on which the OS reports no unacknowledged bytes
  */
 export async function findDeadConnections<C extends UnansweredConnection>(
   connections: readonly C[],

@@ -21,7 +21,7 @@ export interface Batch {
   readonly compressedBytes: number
   /** The number of bytes that compression saved. */
   readonly savedBytes: number
-  /** The number of frames that the batch completes. */
+  /** The number of frames whose last byte is in this batch. */
   readonly frames: number
 }
 
@@ -47,8 +47,8 @@ export class FrameQueue {
   /** Bytes to send, headers included. */
   bytes = 0
   /**
-   * The number of small and bulk frames that were dequeued or dropped before the latest batch. `#dequeued` has the same
-   * counts including that batch.
+   * Running totals of the small and bulk frames that were dequeued or dropped. `#dequeuedBeforeBatch` excludes the
+   * latest batch, and `#dequeued` includes it.
    */
   readonly #dequeuedBeforeBatch = { small: 0, bulk: 0 }
   readonly #dequeued = { small: 0, bulk: 0 }

@@ -37,8 +37,8 @@ export interface Hello {
 }
 
 /**
- * Maps the top two bits of `serial` to the `compress` option. Earlier releases use these bits for counting, but would
- * need 2³¹ connections to reach the values that allow compression.
+ * Decodes the `compress` option from the top two bits of the hello message's `serial` field. Earlier releases use these
+ * bits as part of the counter, but would need 2³¹ connections to reach a value that allows compression.
  */
 const compressOptionByBits = [false, false, undefined, true]
 const compressOptionByByte = [false, undefined, true]

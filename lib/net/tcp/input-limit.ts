@@ -15,8 +15,8 @@ interface IterationBudget {
 }
 
 /**
- * Only reads of at least this size are subject to the time budget, because a smaller read has emptied the OS buffer.
- * TLS delivers up to 16 KiB at a time.
+ * Only reads of at least this size are subject to the time budget, because a smaller read means that the OS buffer is
+ * now empty. The value is below 16 KiB, which is the most that TLS delivers in one read.
  */
 export const largeReadBytes = 8 << 10
 
@@ -27,14 +27,15 @@ export const largeReadBytes = 8 << 10
 const bytesPerTimeCheck = 16 << 10
 
 /**
- * The input budget grows to this fraction of the time that other work took in each of the last two event loop
- * iterations. A busy process therefore keeps up with its peers, while a single long iteration has no effect.
+ * In a busy process, the input time budget grows to this fraction of the time spent on other work, so that the process
+ * keeps up with its peers. The shorter of the last two event loop iterations is used, so a single long iteration has no
+ * effect.
  */
 const inputToOtherWorkRatio = 1 / 4
 
 /**
- * If input processing exceeds its time budget by this factor, reading pauses for a whole event loop iteration. This can
- * happen when code runs for the first time.
+ * If input processing exceeds its time budget by this factor, reading pauses for a whole event loop iteration. Such an
+ * overrun can happen when code runs for the first time and hasn't been optimized yet.
  */
 const budgetOverrunFactor = 2
 
@@ -83,9 +84,9 @@ export class InputLimit {
   }
 
   /**
-   * Resumes a socket after the shared map listeners for its last piece have run, and charges their time to the input
-   * budget. These listeners run in a microtask, and without this pause, a compressed read would give them up to eight
-   * times as many entries in one batch.
+   * Resumes a socket after the shared map listeners have handled the data that was just read, and adds their run time
+   * to the time spent on input. These listeners run in a microtask. Without the pause, a compressed read would pass
+   * them up to eight times as many entries in one batch.
    */
   #resumeAfterListeners(socket: Pausable, budget: IterationBudget): void {
     const before = this.#now()
@@ -101,7 +102,8 @@ export class InputLimit {
     const budget = { startedAt: this.#now(), allowedMs, spentMs: 0 }
     setImmediate(() => {
       const restMs = this.#now() - budget.startedAt - budget.spentMs
-      // A socket resumed now would be read before any timer runs, which would prolong the same iteration.
+      // After a large overrun, wait one more iteration before resuming the sockets. Otherwise they would be read again
+      // before any timer runs, which would keep the event loop blocked for even longer.
       if (budget.spentMs > budgetOverrunFactor * allowedMs) setImmediate(() => this.#endIteration(restMs))
       else this.#endIteration(restMs)
     })

@@ -6,9 +6,12 @@ import { setImmediate as nextTurn } from 'node:timers/promises'
  * have arrived during it.
  */
 const shortIterationMs = 0.2
-/** How long {@link closeWhenQuiet} waits for a short event loop iteration without a new connection. */
+/** How long {@link closeWhenQuiet} waits for an event loop iteration that is short and accepts no connection. */
 const maxQuietWaitMs = 250
-/** After `maxQuietWaitMs`, how long to wait for an iteration of any length without a new connection. */
+/**
+ * Once `maxQuietWaitMs` has elapsed, {@link closeWhenQuiet} waits up to this much longer for any event loop iteration
+ * that accepts no connection, even a long one.
+ */
 const maxExtraWaitMs = 1_000
 
 /**

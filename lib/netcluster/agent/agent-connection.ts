@@ -95,14 +95,17 @@ export class AgentConnection implements BatchTarget {
   readonly #connectedAt = new Date()
   readonly #socketdir: string | undefined
   /**
-   * Lets the agent count the messages it missed if the server dies. Undefined if the agent's release doesn't support
-   * this.
+   * The file from which the agent can work out how many messages it missed if the server dies. Undefined if the agent's
+   * release doesn't support this.
    */
   #countFile: MessageCountFile | undefined
   #pid = 0
   #hasJoined = false
   #protocolError: string | undefined
-  /** The timeout for the agent's `hello` frame. After the handshake, it is the timer that detects a stalled agent. */
+  /**
+   * During the handshake, the timeout for the agent's `hello` frame. Afterwards, the timer that detects a stalled
+   * agent.
+   */
   #timer: NodeJS.Timeout
   /** The messages decoded so far from the current chunk of input. */
   #decodedMessages: Uint8Array[] = []
@@ -241,8 +244,8 @@ export class AgentConnection implements BatchTarget {
   }
 
   /**
-   * Records messages from the agent as unacknowledged, which may pause reading. Returns a function to call once all
-   * receivers have accepted them.
+   * Records messages from the agent as unacknowledged, and pauses reading if too many bytes are unacknowledged. Returns
+   * a function to call once all receivers have accepted the messages.
    */
   trackUnacknowledged(messages: readonly Uint8Array[]): () => void {
     const bytes = messages.reduce((sum, message) => sum + message.length, 0)
@@ -265,8 +268,8 @@ export class AgentConnection implements BatchTarget {
   }
 
   /**
-   * Sends one `acknowledged` frame for all delivered messages. Once that frame has been written, it runs again for any
-   * messages delivered in the meantime.
+   * Sends one `acknowledged` frame for all delivered messages. Once the frame has been written, this method is called
+   * again for any messages delivered in the meantime.
    */
   #sendAcknowledgment(): void {
     const count = this.#pendingAckCount

@@ -20,7 +20,7 @@ const maxRetryDelayMs = 250
  * reconnect, and would miss anything sent before then.
  */
 const postReconnectSendDelayMs = 2 * maxRetryDelayMs
-/** A server that is down for longer than this isn't just restarting, so a warning is reported. */
+/** How long the server can be down before the agent reports a warning. A shorter outage may just be a restart. */
 const serverDownWarningDelayMs = 3_000
 /**
  * Maximum number of bytes sent to the server but not yet acknowledged. If the server dies, there is no way to know
@@ -197,7 +197,10 @@ export class PersistentConnection {
     this.#handlers.onDrain()
   }
 
-  /** Reports frames instead of resending them, because an unacknowledged message may already have been delivered. */
+  /**
+   * Reports frames as undelivered. They aren't resent, because an unacknowledged message may already have been
+   * delivered.
+   */
   #reportUndelivered(frames: readonly Uint8Array[]): void {
     if (frames.length > 0) this.#handlers.onUndelivered(frames)
   }

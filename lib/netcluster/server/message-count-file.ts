@@ -27,8 +27,8 @@ export class MessageCountFile {
   }
 
   /**
-   * Writes the count. This is synchronous, because the messages may be acknowledged to their sender immediately
-   * afterwards.
+   * Writes the message count to the file. This is synchronous, because the server may acknowledge the counted messages
+   * to their sender immediately afterwards.
    */
   write(count: number): void {
     if (!this.#isWritable) return

@@ -23,8 +23,9 @@ const sessionKey = 'netcluster:session'
 /** The key under which a server publishes its session ID and the number of messages that it has sent. */
 const sentCountKey = 'netcluster:sent'
 /**
- * Prefix of the keys that a server publishes when it discovers another server, followed by that server's name. The
- * value is the other server's session ID, and the number of messages that this server had sent until then.
+ * Prefix of the key that a server publishes when it discovers another server. The prefix is followed by the discovered
+ * server's name. The value holds the discovered server's session ID, and the number of messages that the publishing
+ * server had sent so far.
  */
 const welcomeKeyPrefix = 'netcluster:welcomed:'
 const welcomeEvent = 'netcluster:welcome'
@@ -34,8 +35,8 @@ const eventTtlMs = 20_000
 /** How long a starting server waits for a welcome message, which confirms that another server has discovered it. */
 const welcomeTimeoutMs = 2_000
 /**
- * How long to wait before publishing the sent message count after a batch, and before retrying a write that the peer
- * rejected.
+ * The delay between sending a batch and publishing the updated message count. It is also the retry delay for a write
+ * that the local peer rejected.
  */
 const publishDelayMs = 100
 /**
@@ -61,14 +62,14 @@ type MessageCount = readonly [session: string, messages: number]
  * Connects a server to servers on other machines. Each server is a peer in a cluster, and sends each batch of messages
  * as one event. Received messages go only to local agents and never back to the network, so they can't loop.
  *
- * A new peer also receives the events from the last few seconds, which would deliver messages twice to a restarted
- * server's agents. Each server therefore sends a welcome message when it discovers a new run (session) of another
- * server, and the new server ignores that sender's earlier events. No welcome message is needed from a server that
- * started later, because all of its messages are new.
+ * A new peer also receives the events from the last few seconds, so a restarted server could deliver messages to its
+ * agents twice. To prevent this, each server sends a welcome message when it discovers a new run (session) of another
+ * server. The new server ignores the events that precede that welcome message. It doesn't need a welcome message from a
+ * server that started after it, because all of that server's messages are new.
  *
- * Events can expire or be dropped by limits, so a server also publishes its welcome messages and its sent message count
- * as keys, which always arrive, and in order with the events. The receiver detects losses by comparing that count with
- * the number of messages it received.
+ * Events can expire or be dropped by limits. A server therefore also publishes its welcome messages and its sent
+ * message count as keys. Keys always arrive, and they are ordered relative to the events. The receiver detects losses
+ * by comparing the sent count with the number of messages it received.
  */
 export class ServerNetwork implements BatchTarget {
   readonly #settings: ServerSettings
@@ -86,8 +87,8 @@ export class ServerNetwork implements BatchTarget {
    */
   readonly #pendingWelcomeMessages = new Map<string, MessageCount>()
   /**
-   * Batches that have been sent, but aren't released until the peer emits `drain`. This applies backpressure to the
-   * agents that sent them.
+   * Batches that were sent while the local peer was applying backpressure. They are retained until the peer emits
+   * `drain`, which delays their acknowledgment and so slows down the agents that sent them.
    */
   readonly #retainedBatches: MessageBatch[] = []
   /** The number of messages that the local peer failed to send, and that haven't been reported as lost yet. */
@@ -158,7 +159,8 @@ export class ServerNetwork implements BatchTarget {
     } catch (error) {
       this.#unreportedLosses += batch.messages
       this.#lossCause = error
-      // Report now, because the publish timer doesn't run after closing, and a reload can still route messages here.
+      // Report the loss immediately if the network is closed, because the publish timer no longer runs. Messages can
+      // still be routed here during a reload.
       if (this.#isClosed) this.#reportUnsentMessages()
     }
   }
@@ -210,7 +212,7 @@ export class ServerNetwork implements BatchTarget {
 
   /**
    * Handles another server's published session. If the session is new, starts tracking that server and sends it a
-   * welcome message, which marks where its stream of messages from this server starts.
+   * welcome message. The other server accepts this server's messages from that point on.
    */
   #welcomeNewSession(name: string, session: unknown): void {
     if (!isServerSession(session) || this.#servers.get(name)?.session.id === session.id) return
@@ -255,7 +257,10 @@ export class ServerNetwork implements BatchTarget {
     this.#reportUnsentMessages()
   }
 
-  /** Calls `write`, which writes to the local peer. If it throws, schedules a retry and returns false. */
+  /**
+   * Calls `write`, a function that sets a key or sends an event on the local peer. If the function throws, schedules a
+   * retry and returns false.
+   */
   #tryToWrite(write: () => unknown): boolean {
     try {
       write()

@@ -1,7 +1,7 @@
 /** A single run of a server, from startup to shutdown. */
 export interface ServerSession {
   readonly id: string
-  /** When the run started, in Unix ms. Releases up to 1.2.0 compare this with their own start time. */
+  /** When the server started, in Unix ms. Releases up to 1.2.0 compare this with their own start time. */
   readonly since: number
   /** Whether the server publishes its message count. Releases up to 1.1.0 don't. */
   readonly counts?: boolean
@@ -18,8 +18,9 @@ export class RemoteServer {
   readonly session: ServerSession
   #hasSentWelcome = false
   /**
-   * The number of the other server's messages that are accounted for: sent before it discovered this server, received,
-   * or already reported as missed. Undefined while that is unknown.
+   * The number of the other server's messages that don't need to be reported as missed. These are the messages that it
+   * sent before it discovered this server, those that were received, and those already reported. Undefined while the
+   * number is unknown.
    */
   #knownMessageCount: number | undefined
   readonly #startedLater: boolean
@@ -45,8 +46,8 @@ export class RemoteServer {
   }
 
   /**
-   * Records the other server's welcome message. `sent` is the number of messages that it had sent until then, or
-   * undefined if that isn't included.
+   * Records the other server's welcome message. `sent` is the number of messages that the server had sent before it, or
+   * undefined if the welcome message doesn't include that number.
    */
   recordWelcome(sent: number | undefined): void {
     this.#hasSentWelcome = true

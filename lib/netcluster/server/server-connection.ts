@@ -16,8 +16,8 @@ export interface ServerConnectionHandlers {
   /** Called for each incoming message. */
   onMessage(frame: Uint8Array): void
   /**
-   * Called when the server acknowledges that it has delivered this agent's oldest unacknowledged messages, with their
-   * number.
+   * Called when the server acknowledges that it has delivered messages from this agent. `messages` is how many,
+   * starting from the oldest unacknowledged one.
    */
   onAcknowledged(messages: number): void
   /** Called with the number of messages that the server dropped because this agent was too slow. */
@@ -31,8 +31,8 @@ export interface ServerConnectionHandlers {
 type WriteCallback = (error?: Error | null) => void
 
 /**
- * A socket that can still be read to the end after a write has failed. Node.js would normally destroy it, losing
- * messages that the server had written and acknowledged before it exited.
+ * A socket that can still be read to the end after a write has failed. Node.js normally destroys such a socket, which
+ * would lose messages that the server had already written and acknowledged before it exited.
  */
 class ReadToEndSocket extends Socket {
   override _write(chunk: unknown, encoding: BufferEncoding, done: WriteCallback): void {

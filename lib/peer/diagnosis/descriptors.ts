@@ -2,7 +2,10 @@ import type { Finding, Problem } from '../health/problems.js'
 import type { CheckDeps } from './deps.js'
 
 const subject = 'file descriptors'
-/** A busy server occasionally frees a descriptor, so the problem stays active through a few successful checks. */
+/**
+ * How long the problem stays active after the last detected shortage. It spans several checks, because a busy server
+ * occasionally frees a descriptor even though the shortage continues.
+ */
 const problemTtlMs = 15_000
 
 const explanations = {

@@ -40,7 +40,10 @@ const checkIntervalMs = 1_000
  * for other peers to suspect it of having failed.
  */
 const stallThresholdMs = 2_500
-/** The time allowed after a stall for reading the datagrams that queued up in the socket. */
+/**
+ * For this long after a stall, datagrams with an outdated timestamp are assumed to have waited in the socket buffer,
+ * and aren't reported as clock skew.
+ */
 const staleDatagramGraceMs = 2_000
 
 /** Checks for problems while a peer is running, and exchanges the results with the other peers. */
@@ -152,7 +155,7 @@ export class Diagnosis {
         return
       this.#hasAdvertisedProblems = value !== undefined
     } catch {
-      // The list doesn't fit in a small `maxValueBytes`. Withdraw the previous list, which is now outdated.
+      // The problem list exceeds `maxValueBytes`. Remove the previously published list, which is now outdated.
       this.#hasAdvertisedProblems &&= !deps.advertise(problemsAdvertisementName, undefined)
     }
     this.#publishedRevision = revision
@@ -187,8 +190,8 @@ export class Diagnosis {
     const checks = this.#checks
     this.#scheduleCheck()
     if (inactiveMs >= stallThresholdMs) {
-      // After a stall, skip most checks, which would blame the network for input that this process hasn't read yet.
-      // Missed events are still checked, because a process that keeps stalling may never reach the `else` branch.
+      // After a stall, skip most checks, because they would mistake unread input for a network problem. If the process
+      // keeps stalling, it may never reach the `else` branch, so check for missed events here too.
       if (problems.counts.stall > 0) checks?.missed.check()
       this.#reportStall(inactiveMs, now)
     } else {
@@ -225,7 +228,8 @@ export class Diagnosis {
 
   #reportStall(inactiveMs: number, now: number): void {
     const { problems } = this.#deps
-    // On average, the stall started halfway between two heartbeats.
+    // Estimate the stall's duration. On average, it started halfway between two heartbeats, so subtract half the
+    // default heartbeat interval.
     const seconds = Math.round((inactiveMs - checkIntervalMs / 4) / 1_000)
     this.#resumedAt = now
     problems.extendAll(inactiveMs)

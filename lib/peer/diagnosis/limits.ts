@@ -3,7 +3,7 @@ import type { CheckDeps } from './deps.js'
 
 /** This check runs less often than the others, because its cost grows with the number of peers. */
 const checkIntervalMs = 5_000
-/** A limit is reported as near when usage reaches `nearRatio`, and as reached at `reachedRatio`. */
+/** A limit is reported as near when usage reaches `nearLimitRatio`, and as reached at `limitReachedRatio`. */
 const nearLimitRatio = 0.8
 const limitReachedRatio = 0.98
 
@@ -51,8 +51,8 @@ export class LimitCheck {
     const state = used < limitReachedRatio * limit ? 'near' : 'reached'
     const cause = `the limit ${option} is ${state}: ${used} of ${limit}`
     const { problems } = this.#deps
-    // Problems are deduplicated by `subject`, so a limit that was reported as near needs a second subject to be logged
-    // again as reached. Both problems stay active.
+    // Problems are deduplicated by `subject`. If the limit was already reported as `near`, use a different subject so
+    // that `reached` is logged too. Both problems stay active.
     const subject = state === 'reached' && this.#optionsNearLimit.has(option) ? `${option} reached` : option
     if (state === 'near') this.#optionsNearLimit.add(option)
     for (const each of new Set([option, subject])) {

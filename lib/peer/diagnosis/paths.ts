@@ -3,25 +3,25 @@ import { type CheckDeps, ongoingProblemTtlMs, formatShortList } from './deps.js'
 
 /**
  * UDP is reported as blocked after this many heartbeat intervals without a UDP response from an observer.
- * `heartbeatsIfUDPSilent` applies if no datagrams arrive at all. Otherwise the higher `heartbeatsIfUDPActive` applies,
- * because a failed UDP path is only retried on every tenth heartbeat.
+ * `silentUDPHeartbeatLimit` applies if no datagrams arrive from any peer. Otherwise, the higher
+ * `activeUDPHeartbeatLimit` applies, because UDP to an unresponsive peer is retried only on every tenth heartbeat.
  */
 const silentUDPHeartbeatLimit = 30
 const activeUDPHeartbeatLimit = 150
 /**
- * The minimum delay before blocked UDP is reported. It leaves time for test connections to reveal a wrong address
- * instead.
+ * The minimum delay before UDP is reported as blocked. It gives the TCP probes time to show whether a wrong address is
+ * the real cause.
  */
 const minReportDelayMs = 15_000
 /**
- * A peer is reported as unreachable after this many failed dials, `retryDelayMs` apart. By then, a crashed peer has
- * been declared dead.
+ * A peer is reported as unreachable after this many failed connection attempts, which are `retryDelayMs` apart. A
+ * crashed peer is declared dead within that time, so it isn't reported.
  */
 const minProbeFailures = 2
 const retryDelayMs = 4_000
 /**
- * If UDP is disabled, a peer's address is tested with a connection attempt once that peer has been an observer for this
- * long.
+ * If UDP is disabled, the address of each of this peer's observers is probed over TCP after this delay, measured from
+ * when it became an observer.
  */
 const observerProbeDelayMs = 10_000
 const maxProbes = 8
@@ -45,7 +45,8 @@ export class ConnectivityCheck {
   readonly #hasDescriptorShortage: (peer: string) => boolean
   readonly #probes = new Map<string, AddressProbe>()
   /**
-   * How long each observer has failed to respond to datagrams or, if UDP is disabled, how long it has been an observer.
+   * For each observer, how long it hasn't responded over UDP. If UDP is disabled, this is the time since it became an
+   * observer.
    */
   #udpSilenceMsByObserver = new Map<string, number>()
   #datagramsIn = 0
@@ -145,7 +146,8 @@ export class ConnectivityCheck {
     const { heartbeatIntervalMs } = view.config
     const reportDelayMs = (beats: number): number => Math.max(minReportDelayMs, beats * heartbeatIntervalMs)
     const isSilent = this.#udpSilentMs >= reportDelayMs(silentUDPHeartbeatLimit)
-    // Keep the lower threshold while the problem is active, so that a single incoming datagram doesn't clear it.
+    // While the `udp` problem is active, keep using the shorter delay, so that a single incoming datagram doesn't clear
+    // the problem.
     const thresholdMs = reportDelayMs(
       isSilent || problems.counts.udp > 0 ? silentUDPHeartbeatLimit : activeUDPHeartbeatLimit,
     )

@@ -21,8 +21,8 @@ interface PendingTransfer {
  * Detects peers whose heartbeats arrive while their data doesn't, as happens with blocked TCP or a wrong MTU. The check
  * is passive and sends nothing.
  *
- * Missing log entries are requested by datagram, so it is always a problem if they don't arrive. A request over the
- * connection may be queued behind a long upload, so a missing response counts only once that connection has failed.
+ * Log entries that were requested over UDP are always reported if they don't arrive. A request over TCP may be queued
+ * behind a long upload, so its missing response is reported only if the connection has also failed.
  */
 export class StalledReplicationCheck {
   readonly #deps: CheckDeps
@@ -70,7 +70,8 @@ export class StalledReplicationCheck {
     const heartbeat = view.peer(peer)?.beat ?? 0
     transfer.silentMs += elapsedMs
     if (heartbeat !== transfer.lastHeartbeat) {
-      // Add at most two heartbeat intervals, because an observer normally receives every second heartbeat.
+      // Count at most two heartbeat intervals, which is the normal gap between the heartbeats that an observer
+      // receives. A longer gap suggests that the other process was blocked.
       transfer.stalledMs += Math.min(transfer.silentMs, 2 * view.config.heartbeatIntervalMs + elapsedMs)
       transfer.silentMs = 0
       transfer.lastHeartbeat = heartbeat

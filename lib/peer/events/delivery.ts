@@ -73,8 +73,8 @@ export class Delivery {
   }
 
   /**
-   * Delivers a batch of notices from the gossip protocol to the user. During shutdown, the only notices that are
-   * delivered are those about entries that were skipped for exceeding a size limit.
+   * Delivers a batch of the gossip protocol's internal events (notices) to the user's handlers. During shutdown, no
+   * handlers are called, but entries that were skipped for exceeding a size limit are still reported.
    */
   notices(batch: readonly Notice[]): void {
     const { lifecycle, gossip, stamps } = this.#deps
@@ -83,7 +83,7 @@ export class Delivery {
         ? [...this.#postponedExpirations.splice(0), ...batch]
         : batch
     /**
-     * Whether `set` notices can be skipped because nobody is listening. Recomputed after each delivery, because a
+     * Whether key updates can be skipped because they have no listeners. Recomputed after each delivery, because a
      * handler may add a listener or stop the peer.
      */
     let ignoresKeys: boolean | undefined

@@ -13,7 +13,7 @@ interface EarlyEvent {
 
 /**
  * Buffers events that are published before the peer has started, so that they can be sent at startup. They can't be
- * written to the log yet, because a new incarnation's log keeps only keys.
+ * written to the log yet, because starting a new incarnation keeps the log's keys but discards its events.
  */
 export class EarlyEvents {
   readonly #maxBytes: number

@@ -72,8 +72,8 @@ export class Emitter extends Base {
   }
 
   /**
-   * Returns whether `family:name` might have a listener or, without `name`, whether any event with the prefix `family:`
-   * might. False positives can occur.
+   * Returns whether the event `family:name` might have a listener. If `name` is omitted, it checks all events that
+   * start with `family:`. False positives can occur.
    */
   protected isWanted(family: string, name?: string): boolean {
     return this.listenersAny().length > 0 || this.#tree.mayMatch(family, name)

@@ -4,8 +4,8 @@ import type { event, eventNS, ListenerFn } from 'eventemitter2'
 export type Path = readonly event[]
 
 /**
- * Where `*` and `**` are treated as wildcards: in the names that listeners are stored under, in the given name, or in
- * both.
+ * Selects where `*` and `**` act as wildcards: in the names that listeners were registered with (`stored`), in the name
+ * being looked up (`given`), or in both.
  */
 type WildcardMode = 'stored' | 'given' | 'both'
 
@@ -68,8 +68,8 @@ export class ListenerBranch {
   }
 
   /**
-   * Whether `family:name` may have a listener or, without `name`, whether any event with the prefix `family:` may.
-   * False positives can occur.
+   * Whether the event `family:name` may have a listener. If `name` is undefined, it checks all events that start with
+   * `family:`. False positives can occur.
    */
   mayMatch(family: string, name: string | undefined): boolean {
     if (this.#hasWildcard()) return true

@@ -56,7 +56,7 @@ export class Counters {
   }
 
   notices(batch: readonly Notice[]): void {
-    // Cache the writing peer's discovery time, because many consecutive notices come from the same peer.
+    // Cache the writer's discovery time, because many consecutive updates come from the same peer.
     let owner: string | undefined
     let discoveredAt = Infinity
     for (const notice of batch) {

@@ -164,7 +164,7 @@ export class Problems implements ReportSink {
       this.#active.delete(key)
       this.#counts[problem.kind as ProblemKind]--
       this.revision++
-      // Losses and warnings aren't logged as resolved, because time doesn't undo them.
+      // Don't log a loss or a warning as resolved, because it has only expired from the list and hasn't been fixed.
       if (problem.kind === 'loss' || problem.kind === 'warning') continue
       this.#log('info', `resolved ${Math.round((now - startedAt) / 1_000)} s after it was reported: ${problem.cause}`)
     }

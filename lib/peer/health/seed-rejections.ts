@@ -4,8 +4,8 @@ import type { GossipView } from '../../gossip/views.js'
 import { ipFamily, parseAddress } from '../../net/address/address.js'
 
 /**
- * Once a peer has run this long without being rejected, a single rejecting seed no longer makes it unready. Before
- * that, a DNS cache may be hiding its seeds.
+ * Once a peer has run this long without being rejected, a rejection by a single seed no longer affects its readiness.
+ * Until then, a stale DNS cache may be keeping it from reaching its real seeds.
  */
 const rejectionFreePeriodMs = 30_000
 /** A rejection expires if it doesn't recur within this time. Seeds are retried more often than this. */
@@ -65,8 +65,8 @@ export class SeedRejections {
   #rejectionFreeSince = 0
   #hadRejectionFreePeriod = false
   /**
-   * Whether `#isAccepted` was true at the time of any rejection. It is stored because the other members may have been
-   * forgotten since.
+   * Whether this peer already belonged to a cluster (see `#isClusterMember`) when any seed rejected it. This is stored
+   * because the other members may since have been forgotten, which would make `#isClusterMember` false.
    */
   #wasClusterMember = false
 
@@ -90,7 +90,8 @@ export class SeedRejections {
     if (remedies[kind] === undefined) return
     if (!this.#seeds().includes(address) && this.#view.seedAddresses?.includes(address) !== true) return
     const now = this.#clock.now()
-    // Count only the time since the seeds were resolved, because no seed can reject this peer during a DNS outage.
+    // Count only the time since the seeds' addresses were resolved. A lack of rejections during a DNS outage proves
+    // nothing, because no seed was contacted.
     this.#hadRejectionFreePeriod ||=
       now - Math.max(this.#rejectionFreeSince, this.#view.seedsListedAt) >= rejectionFreePeriodMs
     this.#wasClusterMember ||= this.#isClusterMember
@@ -107,15 +108,15 @@ export class SeedRejections {
   }
 
   /**
-   * Why this peer isn't ready, or undefined if it is. A newly started process can't make an existing cluster member
-   * unready by rejecting it.
+   * The reason why this peer isn't ready, or undefined if it is ready. A peer that already belongs to a cluster stays
+   * ready if a newly started process rejects it.
    */
   get notReadyReason(): string | undefined {
     const distinct = this.#distinctRejections()
     const [first] = distinct
     if (first === undefined) return undefined
-    // A founder that has always been alone can't be sure that its configuration is right, so two seeds that reject it
-    // make it unready.
+    // A founder that no other peer has ever joined may be misconfigured, so it is reported as not ready if two seeds
+    // reject it.
     const isAccepted = this.#wasClusterMember || this.#isClusterMember
     if (isAccepted ? !this.#isRejectedByFormerPeers : this.#hadRejectionFreePeriod && !hasOverlap(distinct))
       return undefined
@@ -129,7 +130,10 @@ export class SeedRejections {
     return this.#view.isComplete && (!this.#view.isFounder || this.#view.peers('all').length > 0)
   }
 
-  /** Whether this peer is alone and two former members reject it, as after a key rotation that it missed. */
+  /**
+   * Whether this peer has no live peers and is rejected by at least two former members of its cluster. This happens if
+   * it missed a key rotation, for example.
+   */
   get #isRejectedByFormerPeers(): boolean {
     const members = new Set([...this.#rejections.values()].flatMap(({ formerMember }) => formerMember ?? []))
     return members.size > 1 && this.#view.peers('live').length === 0

@@ -10,7 +10,10 @@ export interface HTTPSettings {
   readonly private: boolean
   /** The accepted hostnames in canonical form, including the peer's `address`. */
   readonly hosts: readonly string[]
-  /** Only the hostnames from the `hosts` option. */
+  /**
+   * The hostnames from the `http.hosts` option, without the peer's `address`. They are also accepted in the `Origin`
+   * header, for proxies that serve the dashboard.
+   */
   readonly proxyHosts: readonly string[]
   readonly maxBodyBytes: number
   readonly legacy: boolean

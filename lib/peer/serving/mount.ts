@@ -63,9 +63,9 @@ export class RouteMount {
   }
 
   /**
-   * Wraps the server's `shouldUpgradeCallback`, if this version of Node.js has one, so that upgrades that nobody would
-   * handle are served as ordinary requests. `#ignoreUpgrade` isn't enough on Node.js 26, which parses the body of an
-   * upgrade request, so that the request can't be replayed.
+   * Wraps the server's `shouldUpgradeCallback`, if this version of Node.js has one, so that an upgrade request without
+   * a handler is served as an ordinary request. `#ignoreUpgrade` isn't enough on Node.js 26, because that version has
+   * already parsed the request's body, and the request can no longer be replayed.
    */
   #wrapUpgradeCallback(): void {
     const server = this.#server as Server & { shouldUpgradeCallback?: UpgradeCallback }
@@ -86,8 +86,8 @@ export class RouteMount {
   }
 
   /**
-   * Serves a request as if it had not asked for an upgrade, as Node.js does for servers without a listener. Java's
-   * client, for example, sends `UpgradeEventArgs: h2c` with ordinary requests.
+   * Serves a request as if it had no `Upgrade` header, as Node.js does if a server has no `upgrade` listener. Java's
+   * HTTP client, for example, sends `Upgrade: h2c` with ordinary requests.
    */
   #ignoreUpgrade({ method, url, httpVersion, rawHeaders }: IncomingMessage, socket: Socket, head: Buffer): void {
     const lines = [`${method} ${url} HTTP/${httpVersion}`]

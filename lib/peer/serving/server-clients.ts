@@ -27,8 +27,8 @@ export class ServerClients {
   /** The connections that haven't sent any bytes yet, and so may still turn out to be from peers. */
   readonly #unidentifiedSockets = new Set<Socket>()
   /**
-   * Unidentified connections that the server has asked to close. They are destroyed as soon as they are treated as
-   * clients.
+   * Connections that the server asked to close before it was known whether they came from peers. Each is destroyed as
+   * soon as it is classified as a client.
    */
   readonly #pendingClose = new WeakSet<Socket>()
   readonly #timers = new Map<Socket, NodeJS.Timeout>()

@@ -33,8 +33,8 @@ export interface ShutdownHooks {
   /** Waits until the other peers have received the layer's messages. */
   flush?(limitMs: number): Promise<unknown> | undefined
   /**
-   * Aborts the work that `flush` is waiting for. Called if `stop()` is called again with a `grace` during the flush,
-   * once that grace period ends.
+   * Aborts the work that `flush` is waiting for. It is called when a grace period ends during the flush, which can
+   * happen if a later `stop()` call passes `grace`.
    */
   abortFlush?(): void
   /** Closes the layer permanently. */
@@ -51,7 +51,7 @@ export interface ShutdownHooks {
  */
 const pollIntervalMs = 10
 /**
- * During shutdown, how long calls are still accepted from code that no layer tracks, such as a socket's `close`
+ * How long shutdown keeps accepting calls from code that no layer tracks as running work, such as a socket's `close`
  * listener.
  */
 const untrackedCallsGraceMs = 1_000
@@ -98,8 +98,8 @@ export class ShutdownRegistry {
   }
 
   /**
-   * Whether to reject calls made outside service and job handlers, because a loop of such calls would keep the shutdown
-   * waiting for the whole grace period.
+   * Whether shutdown should now reject calls made outside service and job handlers. Otherwise, code that makes such
+   * calls in a loop would delay the shutdown for the whole grace period.
    */
   get rejectsUntrackedCalls(): boolean {
     return (
@@ -184,8 +184,8 @@ export class ShutdownRegistry {
   }
 
   /**
-   * Resets the shutdown phase when the peer has stopped or restarts. The `drain` phase is kept, because `start()`
-   * doesn't cancel it.
+   * Resets the shutdown phase when the peer has stopped or is restarted. If the peer is still draining, the phase stays
+   * `drain`, because `start()` doesn't cancel a drain.
    */
   reset(): void {
     if (this.isStoppingLayers) this.#phase = 'none'

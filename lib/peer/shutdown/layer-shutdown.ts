@@ -11,7 +11,10 @@ export interface LayerShutdownHooks {
    * shutdown.
    */
   hasWork(): boolean
-  /** Whether a layer that this one is built on is shutting down and waiting for this layer's work. */
+  /**
+   * Whether an underlying layer, which this layer depends on, is shutting down and waiting for this layer's work to
+   * finish.
+   */
   isAwaitedByLowerLayer?(): boolean
   /**
    * Stops accepting work from other peers and the queue, but keeps serving the local process. Called if the peer or a
@@ -19,8 +22,8 @@ export interface LayerShutdownHooks {
    */
   stopAcceptingRemoteWork?(): void
   /**
-   * Also rejects the remote work that `stopAcceptingRemoteWork` still allowed. Called shortly before an explicit
-   * `grace` ends.
+   * Rejects all remote work, including any that `stopAcceptingRemoteWork` still allowed. Called shortly before an
+   * explicit `grace` ends.
    */
   rejectAllRemoteWork?(): void
   /** Rejects all new work, gives running work {@link LayerShutdown.graceMs} to finish, and closes the layer. */

@@ -20,8 +20,8 @@ const reservedForLeaveMs = 1_000
 export class PeerShutdown {
   readonly #clock: Clock
   /**
-   * The shortest `grace` option that `stop()` was called with before `drainMS` elapsed. If undefined, shutdown waits
-   * only for the layers to send their pending data, and doesn't close them.
+   * The shortest `grace` passed to any `stop()` call before the drain ended. If it is undefined, shutdown waits only
+   * for the layers to send their pending data, and doesn't close them.
    */
   #graceMs: number | undefined
   /** The grace period, which starts once `drainMS` has elapsed. Later `stop()` calls can shorten it. */
@@ -172,8 +172,8 @@ export class PeerShutdown {
   }
 
   /**
-   * Arranges for the layers' flush to be aborted when the grace period ends, and returns `flushed`. A flush waits for
-   * running entity methods, and a later `stop()` call can still pass a `grace` to limit that wait.
+   * Schedules the layers' `abortFlush` hooks for the end of the grace period, and returns `flushed` unchanged. A flush
+   * waits for running entity methods, so this lets a later `stop()` call limit that wait by passing `grace`.
    */
   #abortFlushAfterGrace(layers: ShutdownRegistry, flushed: Promise<unknown>[]): Promise<unknown>[] {
     this.#stepSequence?.onDoneWaiting(this.#gracePeriod.onEnd(() => layers.abortFlush()))
@@ -189,16 +189,16 @@ export class PeerShutdown {
   }
 
   /**
-   * If `stop()` was called with `timeoutMS` but without `grace`, the time at which that timeout started, and otherwise
-   * Infinity. Such a timeout also covers the wait for layers that were already shutting down.
+   * The start time of the overall shutdown timeout, or Infinity if there is none. There is one only if `stop()` was
+   * called with `timeoutMS` but without `grace`. It also covers the wait for layers that were already shutting down.
    */
   get #overallTimeoutStartedAt(): number {
     return this.#hasExplicitGrace ? Infinity : Math.max(this.#drainEndedAt, this.#explicitTimeoutSetAt)
   }
 
   /**
-   * The time left for layers that were already shutting down. No time is set aside for handing off state, because that
-   * would abort work that could finish within the timeout.
+   * The remaining time to wait for layers that were already shutting down. None of it is reserved for the later state
+   * handoff, because a reserve would abort work that could still finish within the timeout.
    */
   get #remainingLayerWaitMs(): number {
     return Math.min(this.#gracePeriod.leftMs, this.#overallTimeoutStartedAt + this.#timeoutMs - this.#clock.now())

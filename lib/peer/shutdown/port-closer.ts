@@ -9,10 +9,12 @@ import type { ShutdownHooks } from './hooks.js'
 const firstRequestTimeoutMs = 1_000
 
 /**
- * Decides when a shutdown with `grace` closes the TCP port. A proxy without health checks keeps sending requests until
- * its connections are refused, and only a refused connection lets it retry a POST elsewhere.
+ * Decides when a shutdown with `grace` closes the TCP port. Closing it early matters for a proxy without health checks,
+ * which keeps sending requests until its connections are refused. Such a proxy also retries a POST elsewhere only after
+ * a refused connection.
  *
- * Peers and health checks use the port too, so it stays open until a request arrives or all work has finished.
+ * Other peers and health checks use the port too, so the port stays open until a client request arrives or all work has
+ * finished.
  */
 export class PortCloser implements ShutdownHooks, PeerObserver {
   readonly #peerPort: PeerPort

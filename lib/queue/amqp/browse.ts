@@ -25,7 +25,7 @@ export interface BrowseOptions {
   readonly filter?: (message: ConsumeMessage) => boolean
   /** Maximum number of messages to keep in memory. */
   readonly limit?: number
-  /** Called for each message that was kept. Resolves to true to remove the message from the queue. */
+  /** Called for each message that was kept in memory. Resolves to true to remove the message from the queue. */
   readonly shouldRemove?: (message: ConsumeMessage) => Promise<boolean>
 }
 
@@ -67,7 +67,8 @@ export async function browse(
         }
         const isMarker = String(messageId).startsWith(markerPrefix)
         if (!isMarker && messages.length < limit && filter(message)) messages.push(message)
-        // Other readers still need their markers, so only markers old enough to be abandoned are removed.
+        // Remove a marker only if it is old enough to have been abandoned. Other readers may still be waiting for newer
+        // markers.
         else if (isMarker && Number(timestamp) <= nowSeconds() - markerTtlSeconds) opened.ack(message)
         else republisher.add(opened, message)
       })

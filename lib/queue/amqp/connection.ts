@@ -9,8 +9,8 @@ import { QueueDeclarations } from './queues.js'
 const log = createDebug('telepathine:queue')
 
 /**
- * How long `isDeliverable` waits for a queue to confirm a probe message. It then probes a healthy queue, to distinguish
- * a broken queue from a slow broker.
+ * How long `probeQueue` waits for a queue to confirm a probe message. It then probes a healthy queue, to distinguish a
+ * broken queue from a slow broker.
  */
 const probeTimeoutMs = 5_000
 
@@ -36,7 +36,7 @@ export class BrokerConnection {
   readonly #amqpConnection: ChannelModel
   readonly #publishChannel: ConfirmChannel
   readonly #socketAbortController: AbortController
-  /** The channel on which {@link BrokerConnection.isDeliverable} publishes its probe messages. */
+  /** The channel on which {@link BrokerConnection.probeQueue} publishes its probe messages. */
   #probeChannel: Promise<ConfirmChannel> | undefined
   /** The correlation IDs of probe messages that the broker returned as unroutable. */
   readonly #returnedProbes = new Set<string>()

@@ -22,8 +22,8 @@ const maxRetryDelayMs = 2_000
 /** Maximum number of unacknowledged messages per consumer. AMQP's prefetch count is a 16-bit field. */
 const maxPrefetch = 2 ** 16 - 1
 /**
- * How long to hold a job before moving it to the back of the queue, when the broker node that stores the job's
- * idempotency key is unavailable.
+ * Delay before moving a job to the back of the queue because the broker node that stores its idempotency key is
+ * unavailable.
  */
 const keyRetryDelayMs = 1_000
 /** Maximum expected difference between the clocks of two processes. */
@@ -124,8 +124,8 @@ export class BrokerDeliveries {
     const delivery = this.#heldJobs.get(id)
     if (delivery === undefined) return
     const { header, isPossibleRedelivery } = delivery
-    // Another process may hold a copy of this job and requeue it too, and only one of them may republish it. This copy
-    // isn't known to be the valid one, so nack it instead.
+    // Another process may hold a copy of this job and requeue it too, but only the valid copy may be republished. This
+    // copy isn't known to be valid, so nack it instead.
     if (isPossibleRedelivery && !delivery.isLatest) {
       return this.#releaseDelivery(delivery, () => delivery.channel.nack(delivery.message))
     }
@@ -142,9 +142,9 @@ export class BrokerDeliveries {
     if (delivery === undefined || !(await this.#checkIsValidCopy(delivery)) || !(await this.#claimKey(delivery)))
       return false
     if (!delivery.wasRequeued) return true
-    // The broker requeues a job whenever a connection closes, even if the job's worker is still running, and any number
-    // of such requeues is counted as a single attempt. Republish the job as a new message, so that its requeue count
-    // starts from zero.
+    // Republish the job as a new message, to reset the broker's requeue count. The broker requeues a job whenever a
+    // connection closes, even if the job's worker is still running, and all requeues of one message use only a single
+    // attempt.
     await this.requeue(delivery, 0, 'uncounted')
     return false
   }
@@ -186,7 +186,7 @@ export class BrokerDeliveries {
     }
   }
 
-  /** Closes the channel of a stopped consumer once all of its jobs are settled. */
+  /** Closes the channel of a stopped consumer once the consumer holds no more jobs. */
   async #closeIfIdle(consumer: BrokerConsumer): Promise<void> {
     if (!consumer.isStopped || [...this.#heldJobs.values()].some((held) => held.consumer === consumer)) return
     const { channel } = consumer
@@ -268,8 +268,8 @@ export class BrokerDeliveries {
   }
 
   /**
-   * Checks whether a possibly redelivered message is the one valid copy of its job, by claiming it in the outcome
-   * stream. A duplicate or outdated copy is removed from the queue.
+   * Checks whether a possibly redelivered message is the one valid copy of its job. The copies compete by writing a
+   * claim to the outcome stream, and the first claim wins. A duplicate or outdated copy is removed from the queue.
    */
   async #checkIsValidCopy(delivery: BrokerDelivery): Promise<boolean> {
     const isLatest = await this.#deps.outcomes.claim(getRevisionId(delivery.token, delivery.header), delivery.publishId)
@@ -279,12 +279,12 @@ export class BrokerDeliveries {
     return isLatest
   }
 
-  // ---- keys
+  // ---- idempotency keys
 
   /**
    * Checks whether a job owns its idempotency key, and removes the job from the queue if it doesn't. If the broker
-   * can't determine the owner, the job moves to the back of the queue. A possibly redelivered job is let through
-   * instead, because {@link BrokerDeliveries.isCurrent} checks it again later.
+   * can't determine the owner, the job moves to the back of the queue. The exception is a possible redelivery, which
+   * passes for now, because {@link BrokerDeliveries.isCurrent} checks it again later.
    */
   async #claimKey(delivery: BrokerDelivery): Promise<boolean> {
     const {

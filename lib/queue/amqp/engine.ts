@@ -200,7 +200,7 @@ export class AMQPEngine implements Engine {
     const filter = ({ content, properties: { headers } }: ConsumeMessage): boolean =>
       headers?.['service'] === service && decodeDeadLetter(content) !== undefined
     const messages = await this.#browse('dead', { filter, limit })
-    // Deduplicate by job revision, because a dead letter may have been published twice.
+    // A dead letter may have been published twice, so deduplicate by revision ID (see `getRevisionId`).
     const letters = new Map<string, DeadLetter>()
     for (const {
       content,
@@ -318,7 +318,8 @@ export class AMQPEngine implements Engine {
     handle: (message: ConsumeMessage) => Promise<boolean>,
   ): Promise<number> {
     const wanted = new Set<unknown>(tokens)
-    // The job revisions removed so far. A duplicate of a removed dead letter is removed without calling `handle`.
+    // The revision IDs (see `getRevisionId`) of the dead letters removed so far. A duplicate of one of these is removed
+    // without calling `handle`.
     const removed = new Set<string>()
     await this.#browse('dead', {
       filter: ({ properties }) => wanted.has(properties.messageId),

@@ -47,8 +47,9 @@ export class JobQueues {
   ): Promise<void> {
     const { dueAt } = header
     await this.#broker.withRetry(async (connection, tries) => {
-      // The job may now be published twice, by another consumer or by an earlier attempt that was stored but not
-      // confirmed. In that case, a `sent` time of 0 makes the receiver treat the message as a possible redelivery.
+      // The job may end up being published twice: another consumer may publish it too, or an earlier attempt may have
+      // been stored but not confirmed. In those cases, set `sent` to 0, so that the receiver treats the message as a
+      // possible redelivery.
       const sent = isPossibleRedelivery || tries > 0 ? 0 : Date.now()
       const options = { messageId: token, headers: { ...encodeHeader(header), sent, mark: randomId() } }
       const queue = await this.ensureQueue(connection, service)

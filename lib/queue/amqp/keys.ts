@@ -32,7 +32,7 @@ const jobIdArgument = 'x-dead-letter-routing-key'
 export class IdempotencyKeys {
   readonly #broker: BrokerClient
   readonly #queueName: (token: string) => string
-  /** A queue that is known to work. */
+  /** The name of a queue that is known to work. Probing it distinguishes a broken key queue from a slow broker. */
   readonly #healthyQueue: string
   readonly #keepMs: number
 

@@ -86,14 +86,18 @@ export class OutcomeStream {
     return startWatch(this.#cache.watch(token, listener), this.outcome(token), listener)
   }
 
-  /** Records that a job has been requeued, which makes any remaining copy of this revision invalid. */
+  /**
+   * Records that a job has been requeued, which invalidates any remaining copies of its previous message. `revision` is
+   * that message's ID from `getRevisionId`.
+   */
   async markSuperseded(revision: string): Promise<void> {
     await this.store(`${supersededPrefix}${revision}`, Buffer.from('over'))
   }
 
   /**
-   * Tries to make the message with this ID the one valid copy of a job revision. Resolves to false if the job has since
-   * been requeued, or if a duplicate message was claimed first.
+   * Tries to make the message with this ID the one valid copy among those with the same `revision` (see
+   * `getRevisionId`). Resolves to false if the job has since been requeued, or if a duplicate message was claimed
+   * first.
    */
   async claim(revision: string, id: string): Promise<boolean> {
     await this.store(`${claimPrefix}${revision}`, Buffer.from(id))

@@ -10,18 +10,21 @@ const maxOutcomeBytes = 128 << 20
 const markerTimeoutMs = 15_000
 
 /**
- * The message ID prefix of markers. A marker is an empty message that a reader publishes, and then waits for, to find
- * out when it has read everything before it.
+ * The message ID prefix of markers. A marker is an empty message that a reader publishes to the stream. When the reader
+ * receives its own marker, it knows that it has read all earlier messages.
  */
 export const markerPrefix = 'mark '
 
 /**
- * The message ID prefix of claims. A claim selects which of several copies of a job may run. If several claims have the
- * same ID, the first one wins.
+ * The message ID prefix of claims. A claim is a message with which one of several copies of a job asks to be the one
+ * that runs. If several claims have the same ID, the first one wins.
  */
 export const claimPrefix = 'claim '
 
-/** The newest outcomes and claims that this process has read from the stream. */
+/**
+ * Caches the newest messages that this process has read from the outcome stream: job outcomes, and the claims described
+ * at {@link claimPrefix}.
+ */
 export class OutcomeCache {
   readonly #keepMs: number
   readonly #entries = new Map<string, { readonly bytes: Uint8Array; readonly at: number }>()
@@ -90,7 +93,7 @@ export class OutcomeCache {
     if (current !== undefined) {
       const count = this.#markerCount
       await current.catch(() => undefined)
-      // Another caller has already written the next marker.
+      // Another caller has already written a new marker since this call started, so wait for that marker.
       if (this.#markerCount > count) return this.#pendingCatchUp
     }
     this.#pendingCatchUp ??= this.#writeAndAwaitMarker(writeMarker).finally(() => (this.#pendingCatchUp = undefined))

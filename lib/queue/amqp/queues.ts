@@ -4,7 +4,7 @@ import { sleep } from '../../common/async/wait.js'
 import { parseArgumentMismatch, isNotFoundError, isChannelError, type ChannelError } from './channel-error.js'
 
 /**
- * How long to wait for the broker to persist new quorum queues. No other queues are created meanwhile; see
+ * How long to wait for the broker to persist new quorum queues. No other queues are created during this time; see
  * {@link QueueDeclarations}.
  */
 const persistDelayMs = 1_500

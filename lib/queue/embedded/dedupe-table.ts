@@ -8,8 +8,9 @@ import type { TypedTable } from './table.js'
 
 const rowFormatVersion = 1
 /**
- * When a new `dedupe` ID is stored, this many neighboring IDs are checked, and removed if their jobs have finished. IDs
- * are hashes, so this is a random sample, which keeps the fraction of stale entries at about 1 in `cleanupBatchSize`.
+ * How many existing `dedupe` IDs are checked whenever a new ID is stored. Those whose jobs have finished are removed.
+ * The checked IDs are the new ID's neighbors in the table, which are a random sample because IDs are hashes. This keeps
+ * the fraction of stale entries at about 1 in `cleanupBatchSize`.
  */
 const cleanupBatchSize = 4
 

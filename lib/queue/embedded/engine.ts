@@ -137,11 +137,11 @@ export class EmbeddedEngine implements Engine, SiblingListener {
   readonly #watches = new Map<string, Set<OutcomeListener>>()
   /**
    * The tokens of jobs that this process is storing or has just stored. These jobs can't have an outcome yet, so
-   * `watch` skips the lookup. A token is removed early if a notice reports its outcome.
+   * `watch` skips the lookup. A token is removed early if a change notification reports its outcome.
    */
   readonly #justAddedTokens = new Set<string>()
   #tokensToUntrack: string[] = []
-  /** The tokens of watched jobs whose outcomes have been announced but not read yet. */
+  /** The tokens of watched jobs that were reported as having an outcome, which hasn't been read yet. */
   #unreadOutcomeTokens: string[] = []
   #closePromise: Promise<void> | undefined
 
@@ -294,8 +294,9 @@ export class EmbeddedEngine implements Engine, SiblingListener {
     const readiness = await this.#writer.write((jobStore, now) => jobStore.readiness(held, after, now))
     if (readiness !== 'waits') return readiness
     await this.#consumers.refund(delivery)
-    // If another process's clock is already past this job's expiration time, that process makes the job ready again
-    // immediately after every requeue. Sleep here to keep the dependency checks from becoming a busy loop.
+    // Sleep if the job was delivered early, to keep the dependency checks from becoming a busy loop. That happens when
+    // another process's clock is already past the job's expiration time, so that it makes the job ready immediately
+    // after every requeue.
     const { clock } = this.#host
     if (this.#read(() => this.#jobStore.isBeforeRecheck(held.token, clock.wall())))
       await sleep(clock, recheckDelayMs(0))
@@ -411,7 +412,7 @@ export class EmbeddedEngine implements Engine, SiblingListener {
     }
   }
 
-  /** Sends notices to the other processes, and handles them in this process too. */
+  /** Sends change notifications (see `notices.ts`) to the other processes, and handles them in this process too. */
   #broadcastNotices(notices: ReadonlySet<string>): void {
     const lines = [...notices]
     this.#host.notify(lines)
@@ -434,8 +435,8 @@ export class EmbeddedEngine implements Engine, SiblingListener {
   }
 
   /**
-   * Passes newly announced outcomes to their watchers. The outcomes are read together, because refreshing the database
-   * snapshot costs more than a read.
+   * Reads the newly reported outcomes, and passes them to their watchers. They are read together, because refreshing
+   * the database snapshot costs more than a read.
    */
   #notifyOutcomeWatchers(): void {
     const tokens = this.#unreadOutcomeTokens
@@ -444,7 +445,7 @@ export class EmbeddedEngine implements Engine, SiblingListener {
     try {
       outcomes = this.#read(() => tokens.map((token) => this.#jobStore.outcome(token)))
     } catch (error) {
-      // Each listener then looks up its outcome separately.
+      // If the combined read fails, each listener looks up its outcome separately.
       log('%O', error)
     }
     tokens.forEach((token, at) => this.#watches.get(token)?.forEach((listener) => listener(outcomes[at])))

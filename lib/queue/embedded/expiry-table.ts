@@ -1,6 +1,6 @@
 /**
- * Removes outcomes and blobs when they expire. All outcomes and blobs from one transaction share an entry, and expire
- * together at the latest of their expiration times.
+ * Removes outcomes and blobs when they expire. All outcomes and blobs written in one transaction share a table entry,
+ * and are removed together once all of them have expired.
  */
 import type { TableEntry, TypedTable } from './table.js'
 

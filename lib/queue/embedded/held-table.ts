@@ -6,8 +6,8 @@ import { firstAttempt, parkedAttempt } from '../attempts.js'
 import type { Key, Row, TypedTable } from './table.js'
 
 /**
- * Maximum number of held jobs that share one table entry. The whole entry is rewritten whenever some of its jobs are
- * settled.
+ * Maximum number of held jobs that share one table entry. The whole entry is rewritten whenever any of its jobs are
+ * finished or requeued.
  */
 export const maxBatchSize = 64
 
@@ -25,8 +25,8 @@ export interface HeldJob {
 }
 
 /**
- * A job that was held by a process that has closed the queue or died. If the process died, the attempt numbered
- * `attempt` is treated as used.
+ * A job that was held by a process that has closed the queue or died. If the process died, the job's current `attempt`
+ * is used up.
  */
 export interface OrphanedJob extends Pick<HeldJob, 'token' | 'attempt' | 'losses' | 'batch'> {
   /**
@@ -36,7 +36,7 @@ export interface OrphanedJob extends Pick<HeldJob, 'token' | 'attempt' | 'losses
   readonly hasStarted: boolean
 }
 
-/** A batch of jobs that were claimed together. Settled jobs are removed from it. */
+/** A batch of jobs that were claimed together. A job is removed from it once the job is no longer held. */
 interface HeldBatch {
   readonly process: string
   /** The attempt number of each job, by token. */
@@ -69,13 +69,16 @@ export class HeldJobTable {
     return row && Number(row[row.indexOf(token) + 1])
   }
 
-  // ---- in a transaction
+  // ---- methods that must run inside a transaction
 
   has({ token, process, batch }: HeldJob): boolean {
     return this.#getBatch(['held', process, batch]).attempts.has(token)
   }
 
-  /** Records that a process writes `losses` entries, which count how often each of its held jobs has lost a worker. */
+  /**
+   * Marks a process as one that writes `losses` entries, which releases up to 1.4.0 don't. These entries count how many
+   * times each held job's worker has been lost.
+   */
   registerProcess(process: string): void {
     this.#table.put(lossTrackingKey(process), [0, false])
   }

@@ -43,8 +43,8 @@ const maxPromotedJobs = 1_000
  */
 const maxSkippedJobs = 2_000
 /**
- * The expiration time used when a deduplicated job waits for the running job with the same `dedupe` ID. This kind of
- * wait never expires, and the sentinel value distinguishes it from a wait caused by the `after` option.
+ * A sentinel expiration time for a deduplicated job that is waiting for the running job with the same `dedupe` ID. Such
+ * a wait never expires, and the sentinel distinguishes it from a wait caused by the `after` option.
  */
 const dedupeWaitExpiry = Number.MAX_VALUE
 
@@ -52,7 +52,7 @@ const dedupeWaitExpiry = Number.MAX_VALUE
 type StoredJob = ReturnType<typeof parseJobRow>
 
 export class EmbeddedJobStore {
-  /** The names of the jobs that the current transaction has made ready or delayed. */
+  /** The job names for which the current transaction has added ready or delayed jobs. */
   readonly queuedJobNames = new Set<string>()
   readonly #table: TypedTable
   readonly #counts: CountTable
@@ -73,9 +73,9 @@ export class EmbeddedJobStore {
   }
 
   /**
-   * Adds a job. Returns `dropped` if a job with the same idempotency key exists. Returns `again` if all that remains of
-   * that job is an outcome that may have expired. The caller should then retry in the next transaction, which removes
-   * more expired outcomes.
+   * Adds a job. Returns `dropped` if a job with the same idempotency key exists. Returns `again` if that earlier job
+   * has finished and its outcome may have expired, but hasn't been removed yet. The caller should then retry in the
+   * next transaction, which removes more expired outcomes.
    */
   add(added: NewJob, now: number): Exclude<AddResult, 'known'> | 'again' {
     const { token, isKeyed, after } = added
@@ -93,9 +93,9 @@ export class EmbeddedJobStore {
   }
 
   /**
-   * Implements {@link EngineDeduping.add}. If a job with the same `dedupe` ID is running, the new job (its successor)
-   * is stored as depending on the running job, so workers on release 1.2.0 can unblock it too. The successor's payload
-   * lists no dependency, so it runs even if the earlier job fails.
+   * Implements {@link EngineDeduping.add}. If a job with the same `dedupe` ID is running, the new job has to wait for
+   * it. The wait is stored as an ordinary dependency, so that workers on release 1.2.0 can unblock the new job too. The
+   * dependency isn't listed in the new job's payload, so the new job runs even if the earlier job fails.
    */
   dedupe(added: DedupedJob, now: number): string {
     const latest = this.#dedupeTable.get(added.id)
@@ -142,8 +142,8 @@ export class EmbeddedJobStore {
   }
 
   /**
-   * Claims the first quarantined job named `service`, and marks it as not started yet. A job that an earlier release
-   * has moved has no count of lost workers, so it is claimed as an ordinary job.
+   * Claims the first quarantined job named `service`, and marks it as not started yet. Earlier releases drop a job's
+   * `losses` count when they move it, in which case it is claimed as an ordinary job.
    */
   takeQuarantined(service: string, process: string): HeldJob[] {
     return this.#claimEntries([...this.#table.scan(['ready', service, quarantineRank], ['ready', service], 1)], process)
@@ -208,7 +208,7 @@ export class EmbeddedJobStore {
   requeue(held: HeldJob, attempt: number, delayMs: number, now: number): boolean {
     const job = this.#getJob(held.token)
     if (!this.#releaseHeldJob(held) || job === undefined) return false
-    // The due time is stored with the job, so that a cancellation finds it among the delayed jobs.
+    // Store the due time with the job, so that a cancellation can find the job's entry among the delayed jobs.
     if (delayMs > 0) this.#putJobRow(held.token, [job.service, job.rank, job.seq, job.bytes, now + delayMs])
     this.#enqueue(toWaitingRow(held.token, attempt, held.losses), job, delayMs, now)
     return true
@@ -274,8 +274,8 @@ export class EmbeddedJobStore {
       return { ...job, state: dueAt === undefined ? 'waiting' : 'delayed', attempts: attempt - 1, dueAt }
     }
     const attempts = this.#heldJobs.getAttempt(token)
-    // A job that isn't found anywhere must be delayed: releases up to 1.1.0 don't store a retry's due time with the
-    // job, so the lookup above misses it.
+    // If the job is neither queued nor held, it must be delayed. Releases up to 1.1.0 don't store a retry's due time
+    // with the job, so the lookup above misses it.
     return attempts === undefined ? { ...job, state: 'delayed' } : { ...job, state: 'running', attempts }
   }
 
@@ -405,11 +405,11 @@ export class EmbeddedJobStore {
     return foundDue !== undefined && this.#table.take(['later', foundDue, seq]) ? JobState.later : undefined
   }
 
-  // ---- cancelled jobs whose handlers still run
+  // ---- cancelled jobs whose handlers are still running
 
   /**
-   * Called when a running job is cancelled. Blocks the next job with the same `dedupe` ID until `process` has settled
-   * the cancelled job or is gone, so that the two don't run concurrently.
+   * Called when a running job is cancelled. Blocks the next job with the same `dedupe` ID until `process` has ended the
+   * cancelled job's delivery or is gone, so that the two jobs don't run concurrently.
    */
   #blockNextDedupedJob(token: string, process: string): void {
     if (!this.#dependencies.hasDependentJobs || this.#table.get(['life', process]) !== 2) return
@@ -510,7 +510,7 @@ export class EmbeddedJobStore {
     return this.#counts.depths()
   }
 
-  /** Returns the first waiting job of each priority, in the form described by {@link JobCounts.heads}. */
+  /** Returns the first waiting job of each priority, in the format described by {@link JobCounts.heads}. */
   heads(service: string): (number | Uint8Array)[] {
     const heads: (number | Uint8Array)[] = []
     for (let head = this.firstReady(service); head !== undefined; head = this.firstReady(service, head.rank + 1)) {
@@ -522,8 +522,8 @@ export class EmbeddedJobStore {
   }
 
   /**
-   * Counts the delayed jobs that are past due, and finds the earliest due time, by job name. At most `maxPromotedJobs`
-   * jobs are scanned. Overdue jobs stay delayed as long as no process is consuming jobs.
+   * Returns, for each job name, the number of delayed jobs that are past due and their earliest due time. At most
+   * `maxPromotedJobs` jobs are scanned. Overdue jobs stay in the delayed state as long as no process is consuming jobs.
    */
   overdue(now: number): Map<string, { count: number; readonly dueAt: number }> {
     const overdue = new Map<string, { count: number; readonly dueAt: number }>()
@@ -705,7 +705,8 @@ export class EmbeddedJobStore {
   }
 
   #removeOutcome(token: string): void {
-    // Pass the outcome to dependent jobs before removing it, because a worker on an earlier release doesn't do so.
+    // Pass the outcome to dependent jobs before removing it. If a worker on an earlier release finished the job, they
+    // haven't received it yet.
     const known = this.#dependencies.hasDependentJobs ? this.#getJobOrOutcome(token) : undefined
     if (known !== undefined && 'outcome' in known) this.#notifyDependents(token, known.outcome)
     this.#table.remove(['job', token])

@@ -33,7 +33,7 @@ interface LocalConsumer {
   isClaiming: boolean
   isStopped: boolean
   /**
-   * Whether to claim jobs again as soon as the current claim completes. Set when a job is settled during a claim,
+   * Whether to claim jobs again as soon as the current claim completes. Set when a delivery ends during a claim,
    * because that claim may not see the freed slot.
    */
   needsAnotherClaim: boolean
@@ -50,8 +50,8 @@ interface LocalDelivery extends Delivery {
   readonly held: HeldJob
   consumer: LocalConsumer
   /**
-   * Whether the job no longer occupies one of its consumer's slots, because the write that settles it is committed or
-   * being committed.
+   * Whether the job has freed its consumer's slot. That happens as soon as the write that ends the delivery is being
+   * committed.
    */
   isSlotReleased: boolean
   hasPermit: boolean
@@ -79,11 +79,14 @@ export class LocalConsumers {
   readonly cancelListeners = new Set<CancelListener>()
   readonly #deps: LocalConsumersDeps
   readonly #consumers = new Set<LocalConsumer>()
-  /** The consumers by job name, as truncated by {@link toNoticeName}. */
+  /**
+   * The consumers by job name. Each name is truncated at its first newline, as in change notifications; see
+   * {@link toNoticeName}.
+   */
   readonly #consumersByJobName = new Map<string, Set<LocalConsumer>>()
   /**
-   * Consumers that were stopped from claiming jobs by an error, a pause or a rate limit. They poll again when the poll
-   * timer fires.
+   * Consumers that couldn't claim jobs because of an error, a pause or a rate limit. They try again when the poll timer
+   * fires.
    */
   readonly #postponedConsumers = new Set<LocalConsumer>()
   readonly #heldJobs = new Map<number, LocalDelivery>()
@@ -176,7 +179,7 @@ export class LocalConsumers {
   /** Polls for jobs for these consumers. Also checks whether any delayed job has become due, whatever its name. */
   #poll(consumers: Iterable<LocalConsumer>): void {
     for (const consumer of consumers) if (!consumer.isStopped) this.#quarantineCandidates.add(consumer)
-    // Skip busy consumers. Each of them polls again when it finishes claiming jobs or one of its jobs is settled.
+    // Skip busy consumers. Each of them polls again when it finishes claiming jobs or frees a slot.
     const available = [...consumers].filter(canClaim)
     const anyAvailable = available[0] ?? this.#findAvailableConsumer()
     if (anyAvailable === undefined) return
@@ -252,7 +255,10 @@ export class LocalConsumers {
     })
   }
 
-  /** Returns when the rate limit lets a consumer claim its next job, or Infinity if it can't claim any for now. */
+  /**
+   * Returns the time at which the rate limit allows a consumer to claim its next job, or Infinity if the consumer can't
+   * claim any jobs for now.
+   */
   #getNextStartTime(consumer: LocalConsumer, now: number): number {
     const { service, rateLimiter } = consumer
     const { paused, limits } = this.rules()
@@ -269,7 +275,8 @@ export class LocalConsumers {
     consumer.isClaiming = true
     consumer.needsAnotherClaim = consumer.isClaimStale = false
     let hasPermit = false
-    // The claim runs last in its transaction, so that it can reuse the slots of jobs settled in that transaction.
+    // The claim runs last in its transaction, so that it can reuse the slots that were freed earlier in that
+    // transaction.
     const taken = await this.#deps.writer
       .writeLast((jobStore, now) => {
         jobStore.promoteDue(now)
@@ -289,8 +296,8 @@ export class LocalConsumers {
       if (!consumer.isClaimStale || this.#isHeld(held)) this.#deliver(consumer, held, hasPermit)
       else this.#dropCancelledJob(held)
     }
-    // Clear `isClaiming` only after the deliveries, so that a job that is settled during its delivery sets
-    // `needsAnotherClaim` instead of starting a concurrent claim.
+    // Clear `isClaiming` only after delivering the jobs. A job that finishes immediately then sets `needsAnotherClaim`
+    // instead of starting a concurrent claim.
     consumer.isClaiming = false
     for (const resolve of consumer.onIdle.splice(0)) resolve()
     if (this.#quarantineConsumer === consumer) this.#quarantineConsumer = undefined
@@ -310,8 +317,8 @@ export class LocalConsumers {
   }
 
   /**
-   * Handles a job that was cancelled after being claimed but before delivery, by unblocking the next job with the same
-   * `dedupe` ID. Settling the job would normally do that, but an undelivered job is never settled.
+   * Drops a job that was cancelled after it was claimed but before it was delivered, and unblocks the next job with the
+   * same `dedupe` ID. That normally happens when the delivery ends, but this job never gets a delivery.
    */
   #dropCancelledJob(held: HeldJob): void {
     const { writer, clock } = this.#deps
@@ -382,7 +389,7 @@ export class LocalConsumers {
   }
 
   /**
-   * Whether this process still holds a job. Returns true if the queue can't be read. That is safe, because settling a
+   * Whether this process still holds a job. Returns true if the queue can't be read. That is safe, because finishing a
    * job that was in fact cancelled doesn't overwrite its outcome.
    */
   #isHeld(held: HeldJob): boolean {
@@ -394,7 +401,7 @@ export class LocalConsumers {
     }
   }
 
-  /** Returns the job for a delivery, or undefined if the delivery has been settled. */
+  /** Returns the job for a delivery, or undefined if the delivery has ended. */
   getHeldJob({ id }: Delivery): HeldJob | undefined {
     return this.#heldJobs.get(id)?.held
   }
@@ -440,7 +447,10 @@ export class LocalConsumers {
     })
   }
 
-  /** Runs the write that settles a delivery, unless it is already settled. */
+  /**
+   * Runs the write that ends a delivery, such as by finishing or requeuing its job. Does nothing if the delivery has
+   * already ended.
+   */
   settle({ id }: Delivery, settle: HeldJobOperation<void>): Promise<void> {
     const delivery = this.#heldJobs.get(id)
     if (delivery === undefined) return Promise.resolve()

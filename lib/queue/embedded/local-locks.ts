@@ -64,7 +64,7 @@ export class LocalLocks {
     return undefined
   }
 
-  /** Handles a `lock <process> <id>` notice, which means that a lock request was granted. */
+  /** Handles a `lock <process> <id>` notification, which means that a lock request was granted. */
   handleNotice(process: string, id: string): void {
     if (process === this.#deps.process) this.#waitingRequests.get(Number(id))?.()
   }

@@ -17,8 +17,9 @@ export interface LocalStoresDeps {
 
 /**
  * Gives this process access to the key-value stores, and removes expired items. A sweep is scheduled for every expiring
- * item that this process writes. To cover items whose writer is gone, a sweep is also scheduled for the earliest
- * expiration time when this process opens the queue and when another process leaves.
+ * item that this process writes. Items written by processes that have since exited must expire too. A sweep is
+ * therefore also scheduled for the earliest expiration time of any item, both when this process opens the queue and
+ * when another process exits.
  */
 export class LocalStores implements Required<EngineStores> {
   readonly #deps: LocalStoresDeps
@@ -26,8 +27,8 @@ export class LocalStores implements Required<EngineStores> {
   #scheduledExpiry = Infinity
   #cancelTimer: (() => void) | undefined
   /**
-   * The number of items with a TTL that were written since the sweep last removed a page of expired items. The next
-   * page is that much larger, so that writers can't outrun the sweep.
+   * The number of items with a TTL that have been written since the sweep's last step. The next step may remove that
+   * many additional items, so that writers can't outrun the sweep.
    */
   #ttlWritesSinceSweep = 0
   #isSweeping = false
@@ -103,7 +104,8 @@ export class LocalStores implements Required<EngineStores> {
     this.#isSweeping = true
     this.#ttlWritesSinceSweep = 0
     try {
-      // Always use a transaction, because a plain read would miss items that are being committed.
+      // Check for expired items inside a write transaction, because a plain read would miss items that are still being
+      // committed.
       for (let hasMore = true; hasMore;) {
         hasMore = await write((now) => {
           table.sweep(now, this.#ttlWritesSinceSweep)

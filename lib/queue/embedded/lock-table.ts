@@ -12,7 +12,7 @@ const rowFormatVersion = 1
 /** Identifies one request for a lock. */
 export interface LockRequester {
   readonly process: string
-  /** Unique within the process. */
+  /** The ID of the lock request, which is unique within the process. */
   readonly id: number
 }
 
@@ -28,7 +28,8 @@ export class LockTable {
    * {@link LockTable.grantNext}.
    */
   request(name: string, { process, id }: LockRequester): number {
-    // This call throws if a later release holds the lock, because that release may use the entries differently.
+    // Called only for its check: it throws if a process on a later release holds the lock, because that release may use
+    // the table entries differently.
     this.#getHolder(name)
     const ticket = (this.#table.get(['turns']) ?? 0) + 1
     this.#table.put(['turns'], ticket)

@@ -7,17 +7,25 @@
  * - `lock <process> <id>`: a lock request was granted
  */
 
-/** Tells a process that it may have missed notices, and must recheck the queue itself. */
+/**
+ * The notification that tells a process that it may have missed other notifications, and must recheck the queue itself.
+ */
 export const recheckNotice = 'look'
 
-/** Truncates a job name at its first newline, because a notice carries only one line. */
+/**
+ * Converts a job name for use in a change notification. It is truncated at its first newline, because a notification is
+ * a single line.
+ */
 export function toNoticeName(service: string): string {
   const end = service.indexOf('\n')
   return end < 0 ? service : service.slice(0, end)
 }
 
 export interface SiblingListener {
-  /** Called with each notice from another process, or with {@link recheckNotice} if some may have been missed. */
+  /**
+   * Called with each change notification from another process, or with {@link recheckNotice} if some may have been
+   * missed.
+   */
   onNotice(line: string): void
   /** Called when the operating system reports that a process is gone. */
   onProcessDied(id: string): void

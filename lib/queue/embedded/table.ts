@@ -14,7 +14,7 @@ export interface TableRange {
   readonly reverse?: boolean
 }
 
-/** A table whose entries are sorted by the parts of their keys. */
+/** A sorted key-value table. Keys are arrays, which are compared element by element. */
 export interface Table {
   get(key: KeyPart[]): unknown
   put(key: KeyPart[], value: unknown): unknown
@@ -30,13 +30,15 @@ export interface Table {
 export type JobRow = readonly [service: string, rank: number, seq: number, bytes: Uint8Array, due?: number]
 type OutcomeRow = readonly [outcome: Uint8Array]
 /**
- * The row of a ready or delayed job. `losses` is how often a worker was lost while running it. Releases up to 1.4.0
- * drop `losses` whenever they move a job, so it can be too low but never too high.
+ * The row of a ready or delayed job. `losses` is how many times a worker was lost while running the job. Releases up to
+ * 1.4.0 drop `losses` whenever they move a job, so it can be too low but never too high.
  */
 export type WaitingRow = readonly [token: string, attempt: number, losses?: number]
 export type CountRow = [ready: number, later: number, held: number, dead: number]
 
-/** Maps each kind of entry to the remaining parts of its key and the type of its row. */
+/**
+ * Maps each kind of entry to a pair of types: the key elements that follow the kind, and the stored value (its *row*).
+ */
 interface Schema {
   // job-store.ts
   /** An unfinished job, or the outcome of a finished job until it expires. */
@@ -49,16 +51,16 @@ interface Schema {
   dead: [[service: string, seq: number], readonly [token: string, outcome: Uint8Array]]
   blob: [[id: string], Uint8Array]
   /**
-   * A process that has the queue open. The value is 2 if the process cleans up its `lingers` entries, which releases up
-   * to 1.2.0 don't do.
+   * A process that has the queue open. The value is 2 if the process cleans up its `lingers` entries (see below), and
+   * `true` for releases up to 1.2.0, which don't.
    */
   life: [[process: string], true | 2]
   /**
-   * A cancelled job whose handler may still be running. The row names the process that runs it, and the next job with
-   * the same `dedupe` ID, which has to wait for it.
+   * A cancelled job whose handler may still be running. `process` is the process that runs the handler. `successor` is
+   * the next job with the same `dedupe` ID, which has to wait for the handler to finish.
    */
   lingers: [[token: string], readonly [process: string, successor: string]]
-  /** The last sequence number. */
+  /** The last sequence number that was assigned. */
   seq: [[], number]
   /** The version of this format. */
   format: [[], number]
@@ -73,8 +75,9 @@ interface Schema {
   /** A batch of jobs that a process claimed together, as alternating tokens and attempt numbers. */
   held: [[process: string, batch: number], readonly (string | number)[]]
   /**
-   * How often a worker was lost while running a held job. Stored only after the job's first attempt. A special entry
-   * with batch 0 shows that the process writes these entries, which releases up to 1.4.0 don't.
+   * How many times a held job's worker has been lost while running it. Stored only from the job's second attempt
+   * onward. Releases up to 1.4.0 don't write these entries, so a process that does write them adds a marker entry with
+   * batch 0.
    */
   losses: [[process: string, batch: number, token: string], readonly [losses: number, isParked: boolean]]
 

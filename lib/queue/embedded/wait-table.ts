@@ -90,8 +90,8 @@ export class DependencyTable {
   }
 
   /**
-   * Checks whether a job's dependencies have succeeded. It also records the outcomes of dependencies that finished on
-   * an earlier release, which doesn't update dependent jobs.
+   * Checks whether a job's dependencies have succeeded. It also records any outcomes that haven't been propagated to
+   * the job yet, because workers on earlier releases don't update dependent jobs.
    */
   check(token: string): DependencyReadiness {
     let readiness: DependencyReadiness = 'ready'

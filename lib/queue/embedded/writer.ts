@@ -7,8 +7,8 @@ const log = createDebug('telepathine:queue')
 
 /**
  * An operation that runs inside a transaction. To notify other processes of a change, it adds a line to `notices`. That
- * isn't needed for queued jobs, which the writer announces automatically. If the transaction fails, it has no effect
- * and the operation may run again.
+ * isn't needed for queued jobs, because the writer reports them automatically. If the transaction fails, the operation
+ * has no effect and may run again.
  */
 export type WriteOperation<T> = (jobStore: EmbeddedJobStore, now: number, notices: Set<string>) => T
 
@@ -22,9 +22,9 @@ export interface TransactionRunner {
 }
 
 /**
- * LMDB's MDB_NOTFOUND error code. Under heavy load, a commit occasionally fails with it, because LMDB splits a record
- * of its free-page list while reading that list. A retry is safe: nothing from the failed transaction reaches the disk,
- * and the next one rereads the list.
+ * LMDB's MDB_NOTFOUND error code. Under heavy load, a commit occasionally fails with this error, because LMDB modifies
+ * its list of free pages (by splitting a record) while reading it. A retry is safe: nothing from the failed transaction
+ * reaches the disk, and the next transaction rereads the list.
  */
 const freeListErrorCode = -30_798
 
@@ -52,7 +52,7 @@ export class BatchWriter {
   /** The error with which new operations are rejected. Set once the writer is closed. */
   #closedError: TelepathineError | undefined
 
-  /** @param notify called with each transaction's notices, after its operations have resolved */
+  /** @param notify called with each transaction's change notifications, after its operations have resolved */
   constructor(
     transactions: TransactionRunner,
     jobStore: EmbeddedJobStore,
@@ -78,7 +78,7 @@ export class BatchWriter {
     return this.#enqueueWrite(this.#writes, operation)
   }
 
-  /** Like {@link Writer.write}, but runs the operation after all others in that transaction. */
+  /** Like {@link BatchWriter.write}, but runs the operation after all others in that transaction. */
   writeLast<T>(operation: WriteOperation<T>): Promise<T> {
     return this.#enqueueWrite(this.#finalWrites, operation)
   }

@@ -60,11 +60,14 @@ export class StreamConsumer {
   /** The current rate limit in jobs per second: 0 while paused, and Infinity if there is no limit. */
   #jobsPerSecond: number
   /**
-   * How many extra jobs to pull under a rate limit. It counts the consecutive jobs that were requeued or dropped
-   * without needing a permit, such as delayed jobs, so that a long run of them is skipped quickly.
+   * How many extra jobs to pull under a rate limit. It grows with each consecutive job that is requeued or dropped
+   * without needing a permit, such as a delayed job. A long run of such jobs is therefore skipped quickly.
    */
   #extraPullCount = 0
-  /** Resolves once all pull requests that predate the latest pause or rate limit decrease have been cancelled. */
+  /**
+   * Resolves once the outdated pull requests have been cancelled. A request is outdated if it was sent before the job
+   * name was last paused or its rate limit was lowered.
+   */
   #pullsCancelled: Promise<void> = Promise.resolve()
   #interruptSleep: (() => void) | undefined
   #isGrantingPermits = false
@@ -130,8 +133,8 @@ export class StreamConsumer {
   }
 
   /**
-   * Called when a job is acknowledged or requeued. `reachedAdmission` is whether the job got as far as
-   * {@link StreamConsumer.admit}.
+   * Called when a job is acknowledged or requeued. `reachedAdmission` is true if {@link StreamConsumer.admit} had been
+   * called for the job.
    */
   onReleased(id: number, reachedAdmission: boolean): void {
     if (this.#undeliveredIds.delete(id) && !reachedAdmission) this.#extraPullCount++
@@ -174,7 +177,7 @@ export class StreamConsumer {
     if (this.#jobsPerSecond !== before) this.#interruptSleep?.()
   }
 
-  /** The maximum number of jobs that can wait for a permit in this consumer. */
+  /** Returns how many of this consumer's jobs may wait for a rate limit permit at the same time. */
   #maxPermitWaiters(): number {
     return Math.ceil((this.#jobsPerSecond * catchUpMs) / 1_000)
   }
@@ -218,7 +221,8 @@ export class StreamConsumer {
     const dueAt = this.#rateLimiter.nextStartAt(lastStart, perSecond, now)
     const [first] = this.#permitQueue.values()
     if (first === undefined) return
-    // The longer a job has waited, the earlier it reserves its permit, so that no process is starved of permits.
+    // Reserve the permit ahead of time. The longer a job has waited, the further ahead it may reserve, so that no
+    // process is starved of permits.
     const earlyMs = Math.min((performance.now() - first.queuedAt) / 10, maxReserveAheadMs / 2)
     if (dueAt - earlyMs > now) return this.#parkAndSleep(Math.min((dueAt - earlyMs - now) / 1.1 + 1, maxReserveAheadMs))
     const startAt = Math.max(now, dueAt)

@@ -48,8 +48,11 @@ interface StreamDelivery extends Delivery {
   readonly receivedAt: number
   consumer: StreamConsumer
   /**
-   * `examined` during the initial checks, `passing` while waiting for the pause state and rate limit to allow a start,
-   * and `delivered` once the dispatcher has the job.
+   * How far the delivery has progressed:
+   *
+   * - `examined`: the initial checks are running.
+   * - `passing`: the job is waiting for the pause state and rate limit to allow it to start.
+   * - `delivered`: the dispatcher has the job.
    */
   stage: 'examined' | 'passing' | 'delivered'
   /** Whether the job is being requeued, in which case it can no longer start. */
@@ -61,7 +64,7 @@ interface StreamDelivery extends Delivery {
   /** The result of checking the job's dependencies before it was handed to the dispatcher. */
   readiness: DependencyReadiness | undefined
   /**
-   * Whether the job's saved count of uncounted requeues already includes this delivery. If so, the job doesn't lose an
+   * Whether this delivery is recorded on the server as not having used an attempt. If so, the job doesn't lose an
    * attempt if this process dies before starting it.
    */
   isParked: boolean
@@ -137,8 +140,8 @@ export class StreamDeliveries {
             return this.#deps.streams.consumer(service)
           },
         },
-        // Older servers miscount the deliveries of a requeued job if they find only cancelled pull requests. Requesting
-        // the consumer's info makes the server discard those requests.
+        // Older servers miscount the deliveries of a requeued job if the only pull requests that they have are
+        // cancelled ones. Requesting the consumer's info makes the server discard the cancelled requests.
         flush: async () => {
           if (!this.#streamClient.isClosed)
             await settledWithin(refSystemTimers, requestTimeoutMs, [
@@ -183,7 +186,7 @@ export class StreamDeliveries {
     if (delivery.isCancelled) return this.#removeJob(delivery)
     delivery.isRequeuing = true
     if (counting === 'counted') delivery.lastFailedAttempt = delivery.attempt
-    // Track attempts in a separate stream, because the server's own count treats every delivery as an attempt, and may
+    // Save the attempt count in a separate stream. The server's own count treats every delivery as an attempt, and may
     // be lost if the server is killed.
     await this.#saveRequeueCounts(delivery, { isParked: counting === 'uncounted' })
     this.#sendAckOrNak(delivery, `-NAK {"delay":${msToNanos(delayMs)}}`)
@@ -212,8 +215,8 @@ export class StreamDeliveries {
     // The server may be restarting, and would then forget who received its jobs. Jobs that arrive from now on must wait
     // until it is known whether they predate a restart.
     this.possibleRedeliveries.onDisconnect()
-    // Treat jobs that haven't reached the dispatcher as possible redeliveries. Another peer may receive one too, and
-    // the dispatcher wouldn't tell that peer that it is held here.
+    // Treat jobs that haven't reached the dispatcher as possible redeliveries. The server may also deliver such a job
+    // to another peer, and the dispatcher can't tell that peer about a job that it hasn't seen.
     for (const delivery of this.#heldJobs.values()) delivery.isPossibleRedelivery ||= delivery.stage !== 'delivered'
   }
 
@@ -234,7 +237,10 @@ export class StreamDeliveries {
 
   // ---- one delivery
 
-  /** Holds a received job and runs its checks, retrying until the server responds. Never rejects. */
+  /**
+   * Records a received job as held, and runs the checks that precede its delivery. The checks are retried until the
+   * server responds. Never rejects.
+   */
   async #onMessage(
     message: Msg,
     service: string,
@@ -291,7 +297,8 @@ export class StreamDeliveries {
   ): Promise<void> {
     const { id, token, service, bytes, sequence, consumer } = delivery
     delivery.isPossibleRedelivery ||= sequence <= (await this.possibleRedeliveries.lastSequence)
-    // Don't reload the requeue counts if this method is being retried, because by then they may include this delivery.
+    // Don't reload the requeue counts once this delivery has saved them, as may be the case when this method is
+    // retried. The saved counts may already include this delivery.
     if (delivery.isPossibleRedelivery && delivery.countsSaved === undefined) await this.#loadRequeueCounts(delivery)
     const dueAt = Number(headers.Due ?? 0)
     if (dueAt > Date.now()) return this.requeue(delivery, dueAt - Date.now(), 'uncounted')
@@ -325,8 +332,8 @@ export class StreamDeliveries {
   async #requeueIfBlocked(delivery: StreamDelivery, expiresAt: number): Promise<boolean> {
     const { readiness, wasWaiting } = await this.#deps.waits.check(delivery)
     const uncountedRequeues = delivery.uncountedRequeues
-    // The job was still waiting, so no earlier delivery used an attempt, even if its process died while checking the
-    // dependencies.
+    // If the job was still waiting for its dependencies, it has never started. None of its earlier deliveries then uses
+    // an attempt, even if a process died while checking the dependencies.
     if (wasWaiting) delivery.uncountedRequeues = delivery.deliveryCount - 1
     const remainingMs = expiresAt - Date.now()
     if (readiness === 'waits' && remainingMs > 0) {
@@ -352,8 +359,9 @@ export class StreamDeliveries {
     delivery.stage = 'passing'
     const since = performance.now()
     const admission = await delivery.consumer.admit(delivery.id, park)
-    // After a long wait, the server may have redelivered the job to another peer. The extensions of its acknowledgment
-    // deadline may have been lost, and this peer wouldn't have reported holding it.
+    // After a long wait, treat the job as a possible redelivery. If the extensions of its acknowledgment deadline were
+    // lost, the server may have redelivered it to another peer. That peer wouldn't have learned that the job is held
+    // here, because this peer's dispatcher doesn't have it yet.
     delivery.isPossibleRedelivery ||= performance.now() - since > ackWaitMs / 2
     delivery.hasPermit = admission === 'paced'
     if (admission === 'back') await this.requeue(delivery, 0, 'uncounted')
@@ -389,8 +397,8 @@ export class StreamDeliveries {
     const delivery = this.#heldJobs.get(id)
     if (delivery === undefined) return 'waits'
     const since = performance.now()
-    // The job's dependencies haven't been recorded yet if it is a retried dead letter or was stored by an earlier
-    // release.
+    // Link the job to its dependencies if that hasn't been done yet, as for a retried dead letter or a job stored by an
+    // earlier release.
     if (delivery.readiness === undefined) await this.#deps.waits.link(delivery, tokens)
     const readiness = delivery.readiness ?? (await this.#deps.waits.check(delivery)).readiness
     if (readiness !== 'waits' && !delivery.isCancelled) return readiness
@@ -432,9 +440,10 @@ export class StreamDeliveries {
   }
 
   /**
-   * Whether no outcome should be stored for a delivery. That is the case if the job was cancelled, or if it is a
-   * possible redelivery that has left the stream or already has an outcome. A second outcome stored alongside a dead
-   * letter would remain after the dead letter is retried, and the retried job would be treated as done.
+   * Whether to skip storing an outcome for a delivery. It is skipped if the job was cancelled, or if the job is a
+   * possible redelivery that has left the stream or already has an outcome. Otherwise, a second outcome could be stored
+   * alongside a dead letter. That outcome would remain after the dead letter is retried, and the retried job would be
+   * treated as done.
    */
   async #shouldSkipOutcome(delivery: StreamDelivery): Promise<boolean> {
     if (delivery.isCancelled || !delivery.isPossibleRedelivery) return delivery.isCancelled
@@ -455,9 +464,8 @@ export class StreamDeliveries {
   }
 
   /**
-   * Saves how many times the job was requeued without using an attempt, and its last failed attempt. Each save waits
-   * for the previous one, to keep them in order. With `isParked`, the current delivery is also counted as not using an
-   * attempt.
+   * Saves the job's `uncountedRequeues` and `lastFailedAttempt` on the server. Each save waits for the previous one, to
+   * keep them in order. With `isParked`, the current delivery is also recorded as not using an attempt.
    */
   async #saveRequeueCounts(delivery: StreamDelivery, { isParked }: { readonly isParked: boolean }): Promise<void> {
     const { sequence, uncountedRequeues, lastFailedAttempt, countsSaved } = delivery

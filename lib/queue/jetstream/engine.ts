@@ -102,8 +102,8 @@ const reconnectOptions = {
   pingInterval: 5_000,
 }
 /**
- * Maximum attempts to publish a job with an idempotency key, if each one conflicts with another job for that key that
- * turns out to be finished.
+ * Maximum attempts to publish a job with an idempotency key. A publish is retried if it conflicts with an earlier job
+ * with that key, but that job turns out to be finished.
  */
 const maxPublishAttempts = 100
 const chunkBytes = 256 << 10
@@ -220,7 +220,10 @@ export class JetStreamEngine implements Engine {
     await this.#onConnect()
   }
 
-  /** Calls `lost` if the NATS client permanently gives up on the connection, unless the engine has been closed. */
+  /**
+   * Registers a callback for when the NATS client permanently gives up on the connection. It isn't called if the engine
+   * has been closed.
+   */
   onLost(lost: (why: Error) => void): void {
     void this.#nc.closed().then((cause) => {
       if (!this.#isClosed) lost(new Error('gave up on the connection to JetStream', { cause }))
@@ -252,8 +255,8 @@ export class JetStreamEngine implements Engine {
       return 'stored'
     }
     let staleJob: StoredMessage | undefined
-    // The stream rejects a second job with the same idempotency key only until the first one finishes, so check for an
-    // outcome too.
+    // The stream rejects a second job with the same idempotency key only while the first job is unfinished, so also
+    // check whether the key has an outcome.
     for (let tries = 0; (await this.outcome(token)) === undefined; tries++) {
       if (tries === maxPublishAttempts)
         throw new TelepathineError('ERR_QUEUE', `JetStream keeps rejecting the job ${token}`)
@@ -311,7 +314,8 @@ export class JetStreamEngine implements Engine {
         // A subject that ends with `done` carries a final outcome. A dead letter's subject ends with its encoded job
         // name, which is never `done`.
         if (subject.endsWith('.done')) return listener(data)
-        // A final outcome takes precedence over the dead letter, because a cancellation may have come first.
+        // This is a dead letter. Report the job's final outcome instead if it has one, because the job may have been
+        // cancelled before it failed.
         this.#getFinalOutcome(token).then(
           (known) => listener(known?.data ?? decodeDeadLetter(data)?.outcome),
           () => {
@@ -359,7 +363,8 @@ export class JetStreamEngine implements Engine {
     const [copy, known] = await Promise.all([this.#streamClient.last('jobs', ...subject), this.#getFinalOutcome(token)])
     // The job was cancelled or discarded by a process that exited before removing the dead letter.
     if (known?.headers.has('Final')) return this.#streamClient.remove('dead', message.seq).then(() => false)
-    // If its acknowledgment was lost, the failed job is still in the stream. It has no attempts left, so remove it.
+    // If the failed job's acknowledgment was lost, the job is still in the stream. It has no attempts left, so remove
+    // it.
     const isBuried = copy !== undefined && copy.seq <= Number(message.headers.get('Job'))
     if (isBuried) await this.#streamClient.remove('jobs', copy.seq)
     // Remove the old outcome. Otherwise, the retried job could be mistaken for a duplicate of a finished job.
@@ -384,8 +389,8 @@ export class JetStreamEngine implements Engine {
     if (job === undefined) return undefined
     const isUnfinished = (await this.outcome(token)) === undefined
     if (isUnfinished) await this.#streamClient.publish(['outcome', token], outcome, finalHeaders, onlyIfFirst)
-    // Read the outcome back, because only the first one is stored. It may come from an earlier attempt of this call
-    // that failed before the steps below.
+    // Read the outcome back, because the server stores only a job's first outcome. That may be the job's own result, or
+    // the outcome from an earlier attempt to cancel it that failed before the steps below.
     const known = await this.#getFinalOutcome(token)
     if (known?.headers.has('Final') !== true) return undefined
     this.#streamClient.send(this.#streamClient.subject('cancelled'), `${token} ${job.seq}`)
@@ -462,7 +467,7 @@ export class JetStreamEngine implements Engine {
     this.#streamClient.close()
   }
 
-  // ---- the server
+  // ---- server lookups and connection events
 
   #getFinalOutcome(token: string): Promise<StoredMessage | undefined> {
     return this.#streamClient.last('outcomes', 'outcome', token)

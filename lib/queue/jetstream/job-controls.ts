@@ -69,7 +69,10 @@ export class StreamJobControls {
     return () => void this.#listeners.delete(listener)
   }
 
-  /** Invalidates the cache, because a pause state or rate limit has changed or a notice may have been missed. */
+  /**
+   * Invalidates the cache. Called when a pause state or rate limit has changed, or when a change notification may have
+   * been missed.
+   */
   invalidate(): void {
     this.cached = undefined
     this.#invalidations++

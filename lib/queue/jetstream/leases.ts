@@ -14,8 +14,8 @@ const log = createDebug('telepathine:queue')
  */
 const maxPublishDelayMs = 50
 /**
- * The delay before publishing a lease grows by 1 ms per this many held jobs, because larger leases take longer to
- * publish.
+ * Scales the delay before publishing a lease with its size, because larger leases take longer to publish. The delay
+ * grows by 1 ms for every this many held jobs.
  */
 const deliveriesPerDelayMs = 8
 /** How often to ping the engine thread of a process that is suspected of being dead. */
@@ -37,7 +37,7 @@ const deliveriesPerChunk = 1_000
 export class Leases {
   readonly #nc: NatsConnection
   readonly #streamClient: StreamClient
-  /** The ID of this process. */
+  /** A random ID for this run of the process. */
   readonly #processId = randomBytes(9).toString('base64url')
   readonly #lease = new ChunkedLease()
   /** The NATS subjects of leases whose processes may be gone, each with the timer for its next check. */
@@ -124,8 +124,8 @@ export class Leases {
   }
 
   /**
-   * Pings the owner of a lease periodically. It stops when the lease is empty, or when the owner is gone, in which case
-   * the owner's jobs are requeued.
+   * Periodically pings the process that owns a lease, until the lease is empty or the process is gone. If the process
+   * is gone, its jobs are requeued.
    */
   async #checkLease(subject: string, incarnation: string): Promise<void> {
     try {
@@ -204,7 +204,10 @@ export class ChunkedLease {
     for (const chunk of this.#chunks) chunk.isChanged = true
   }
 
-  /** Yields the chunks that have changed since the last call, each with one reply subject per line. */
+  /**
+   * Yields the chunks that have changed since the last call. Each chunk is a string with one acknowledgment subject per
+   * line.
+   */
   *takeChangedChunks(): Generator<[at: number, text: string]> {
     for (const [at, chunk] of this.#chunks.entries()) {
       if (!chunk.isChanged) continue

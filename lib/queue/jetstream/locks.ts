@@ -14,8 +14,8 @@ const version = 1
 /** Another process can acquire a lock if its holder hasn't renewed it for this long. */
 const leaseMs = 10_000
 /**
- * A holder that can't renew its lock gives it up after this long. This is shorter than `leaseMs`, so that the function
- * running under the lock has time to finish before another process acquires it.
+ * How long a process keeps a lock that it can't renew. This is shorter than `leaseMs`, so that the function running
+ * under the lock has time to finish before another process acquires the lock.
  */
 const holderTimeoutMs = 8_000
 const renewIntervalMs = 2_500
@@ -25,7 +25,10 @@ const retryDelayMs = 250
 const pollIntervalMs = 5_000
 /** How long to cache a reading of the server's clock. */
 const serverTimeCacheMs = 1_000
-/** How long a lock holder has to respond to a ping, once its lease has expired according to the server's clock. */
+/**
+ * Timeout for pinging the process that holds a lock. The ping is sent once the lock's lease has expired according to
+ * the server's clock.
+ */
 const holderPingTimeoutMs = 1_000
 
 /** The state of a lock, as stored in the last message on its subject. */
@@ -56,10 +59,12 @@ interface LockSnapshot {
  * Stores each lock as the last message on a NATS subject. Writes use compare-and-set (see `StreamClient.storeAfter`),
  * so when several processes compete for a lock, only one wins.
  *
- * The holder replaces its message every `renewIntervalMs`. Another process can take over when that message is `leaseMs`
- * old, measured by the server's clock or from when that process first saw it. The holder measures from when it sent the
- * message, which was earlier, so it gives up first. No clock is compared with another. Because the server's clock may
- * have jumped, that clock alone can't expire the lock of a holder that still responds to pings.
+ * The process that holds a lock renews it every `renewIntervalMs` by writing a new message. Another process can take
+ * over once that message is `leaseMs` old. It measures the age either by the server's clock or from when it first saw
+ * the message. The holder measures from when it sent the message, which is earlier, so it always gives up before a
+ * takeover. Times from different clocks are never compared.
+ *
+ * The server's clock may jump, so it can't expire a lock on its own while the holder still responds to pings.
  */
 export class StreamLocks {
   readonly #nc: NatsConnection
@@ -171,8 +176,9 @@ export class StreamLocks {
   }
 
   /**
-   * Pings a lock's holder, and resolves to true if it responds, which means that it still believes it has the lock.
-   * False doesn't prove that it is gone: the ping may have timed out, and holders on release 1.1.0 never respond.
+   * Pings the process that holds a lock. Resolves to true if it responds, which means that it still believes it has the
+   * lock. False doesn't prove that the process is gone, because the ping may have timed out, and processes on release
+   * 1.1.0 never respond.
    */
   #isHolderAlive({ record }: LockSnapshot): Promise<boolean> {
     const subject = this.#streamClient.subject('holder', record?.holder ?? '')
@@ -189,7 +195,8 @@ export class StreamLocks {
  * @param since when the lease started
  */
 function msUntilFree({ record }: LockSnapshot, holder: string, since: number): number {
-  // This request may already be the holder, if an earlier attempt was stored late.
+  // Treat the lock as available if this request already holds it. An earlier attempt may have acquired it after
+  // appearing to fail.
   if (record === undefined || record.holder === '' || record.holder === holder) return 0
   return since + record.leaseMs - performance.now()
 }
@@ -319,8 +326,8 @@ class HeldLock implements EngineLock {
   }
 
   /**
-   * Rereads the lock, and resolves to whether this request still holds it. That is possible after a failed write, if
-   * the write lost a race without changing the holder or if only its response was lost.
+   * Rereads the lock after a failed write, and resolves to whether this request still holds it. It may, because the
+   * write may have lost a race that didn't change the holder, or may have succeeded with only its response lost.
    */
   async #isStillHeld(): Promise<boolean> {
     const { data, last } = await this.#streamClient.current('locks', this.#deps.subject)

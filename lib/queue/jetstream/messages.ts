@@ -30,8 +30,8 @@ const notFoundCodes: ReadonlySet<unknown> = new Set([
 ])
 export const emptyBytes = new Uint8Array(0)
 /**
- * The header in which a compare-and-set write records the sequence number that it expected to follow; see
- * {@link StreamClient.storeAfter}.
+ * The header in which a compare-and-set write records the sequence number that it expected the previous message to
+ * have; see {@link StreamClient.storeAfter}.
  */
 const afterHeader = 'After'
 const expectedSequenceHeader = 'Nats-Expected-Last-Subject-Sequence'
@@ -98,7 +98,7 @@ export class StreamClient {
   /** Whether the streams have replicas, or are about to get them. */
   isReplicated = false
   isClosed = false
-  /** Recreates missing streams. `Streams` assigns this function. */
+  /** Recreates missing streams. `QueueStreams` assigns this function. */
   restoreStreams: () => Promise<void> = async () => undefined
   readonly #nc: NatsConnection
   readonly #jsm: JetStreamManager
@@ -107,8 +107,8 @@ export class StreamClient {
   readonly #queueName: string
   readonly #getReconnectFailure: () => string | undefined
   /**
-   * The cached headers for {@link onlyIfFirst} writes, which every outcome uses. Creating them each time would be slow,
-   * because the NATS client validates every character.
+   * The cached headers for {@link onlyIfFirst} writes, which are used for every outcome. Creating the headers each time
+   * would be slow, because the NATS client validates every character.
    */
   #onlyIfFirstHeaders: MsgHdrs | undefined
 
@@ -300,7 +300,7 @@ export class StreamClient {
       }
       if (found !== undefined) return toCurrent(found)
       const earlier = after === 0 ? undefined : await this.next(kind, subject, after)
-      // The stream no longer has the earlier messages, so assume that the last one is valid.
+      // The stream no longer has the earlier messages, so assume that the last message won its compare-and-set.
       if (earlier?.seq !== after) return toCurrent(last)
       end = after
       after = getExpectedSequence(earlier.header)
@@ -406,7 +406,10 @@ function tombstoneSubjectParts(kind: DeletableStream, seq: string): string[] {
   return ['fading', `=${kind}`, seq]
 }
 
-/** Returns the sequence number that a compare-and-set write expected to follow; see {@link StreamClient.storeAfter}. */
+/**
+ * Reads a message's `After` header: the sequence number that its compare-and-set write expected the previous message to
+ * have; see {@link StreamClient.storeAfter}.
+ */
 export function getExpectedSequence(headers: MsgHdrs | undefined): number {
   return Number(headers?.get(afterHeader) || 0)
 }

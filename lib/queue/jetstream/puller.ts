@@ -7,7 +7,9 @@ import { createDebug } from '../../common/debug.js'
 
 const log = createDebug('telepathine:queue')
 
-/** How late the server may report that a pull request has expired, as a fraction of the request's duration. */
+/**
+ * The grace period for the server to report that a pull request has expired, as a fraction of the request's duration.
+ */
 const expiryGraceFraction = 0.15
 /** How long to wait for an inbox subscription to drain. Messages that arrive later are lost. */
 const drainTimeoutMs = 1_000
@@ -19,7 +21,9 @@ const heartbeatsPerRequest = 8
 const maxMissedHeartbeats = 2.5
 /** Delay before retrying a rejected request. */
 const retryDelayMs = 100
-/** The header in which the server reports how many of an expired pull request's messages it didn't send. */
+/**
+ * The header in which the server reports how many of the requested messages it hadn't sent when a pull request expired.
+ */
 const pendingMessagesHeader = 'Nats-Pending-Messages'
 
 /** A subscription that receives the messages for one or more pull requests. */
@@ -96,8 +100,8 @@ export class Puller {
   }
 
   /**
-   * Cancels the open pull requests, awaits `between`, and then sends new ones. Call it when the result of `getLimit`
-   * has decreased.
+   * Cancels the open pull requests, awaits the `between` callback, and then sends new requests. Call this method when
+   * the result of `getLimit` has decreased.
    */
   async cancelRequests(between: () => Promise<void>): Promise<void> {
     this.#pendingCancellations++

@@ -18,8 +18,8 @@ export class RecheckThrottle {
   #reservedUntil = -Infinity
 
   /**
-   * Reserves a time for a job's next check, after a check that ran from `since` to `now`. Returns the minimum delay
-   * until then.
+   * Reserves a time for a job's next dependency check. `since` and `now` are the start and end of its latest check.
+   * Returns the minimum delay until the next check.
    */
   reserve(since: number, now: number): number {
     // Time during which several checks overlap is counted only once.

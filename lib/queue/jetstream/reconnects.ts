@@ -11,8 +11,8 @@ interface NatsProtocolInternals {
 }
 
 /**
- * Returns a function that explains why the NATS client can't reconnect. That function returns undefined while no
- * attempt has failed.
+ * Tracks why the NATS client can't reconnect. Returns a function that describes the failures, or returns undefined if
+ * no attempt has failed.
  *
  * The client's status events omit DNS, TCP and TLS errors, so this wraps the client's internal `_doDial` method. A
  * separate test connection would leak, because the client doesn't close a socket whose server never sends a greeting.

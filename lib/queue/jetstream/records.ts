@@ -9,8 +9,8 @@ const log = createDebug('telepathine:queue')
 
 const version = 1
 /**
- * A record can carry jobs that its writer adds to the queue right after storing it. If they are still pending after
- * this time, the writer is assumed to be gone and other processes add them.
+ * How long jobs may stay embedded in a record. The process that stores a record normally adds the record's jobs to the
+ * queue right afterward. After this time, that process is assumed to be gone, and other processes add the jobs.
  */
 const pendingJobsTimeoutMs = 2_000
 /** Maximum number of records to request concurrently. */
@@ -23,7 +23,7 @@ interface RecordMessage {
   readonly id: string
   /** The record's content in base64, or null if the record was removed. */
   readonly bytes: string | null
-  /** The jobs that belong to this change of the record, and that may not have been added to the queue yet. */
+  /** The jobs to add to the queue along with this change of the record. They may not have been added yet. */
   readonly jobs: readonly StoredJob[]
 }
 
@@ -52,7 +52,7 @@ export class StreamRecords {
   readonly #streams: QueueStreams
   readonly #addJob: (job: NewJob) => Promise<unknown>
   readonly #cache = new Map<string, CachedRecord>()
-  /** The names of the records with embedded jobs that may not have been added to the queue yet. */
+  /** The names of the records whose embedded jobs may not have been added to the queue yet. */
   readonly #recordsWithPendingJobs = new Set<string>()
   /** The sequence number up to which the stream has been read. */
   #lastReadSeq = 0
@@ -99,8 +99,8 @@ export class StreamRecords {
       return this.#storeRecordAndJobs(name, text, jobs.map(encodeJob), revision)
     }
     if (jobs.length === 0) return this.#storeRecordAndJobs(name, text, known.message.jobs, revision)
-    // The record still has jobs that weren't in the queue when the caller decided on its new jobs. Add those pending
-    // jobs first, and report a conflict so that the caller decides again.
+    // The record still has embedded jobs from an earlier write, which the caller couldn't see in the queue when it
+    // chose its new jobs. Add the embedded jobs first, and report a conflict so that the caller starts over.
     await this.#storeRecordAndJobs(name, known.message.bytes, known.message.jobs, revision)
     return undefined
   }
@@ -148,8 +148,8 @@ export class StreamRecords {
   }
 
   /**
-   * Reads only the current version of each record. Replaying the stream would also read old versions, which are many
-   * times as numerous.
+   * Reads only the current version of each record. Replaying the stream would also read the old versions, which far
+   * outnumber the current ones.
    */
   async #readLatestRecords(): Promise<CachedRecord[]> {
     const subjects = await this.#streamClient.subjects('schedules', this.#streamClient.subject('schedule', '*'))
@@ -247,8 +247,9 @@ export class StreamRecords {
   }
 
   /**
-   * Called after a revision conflict. Invalidates the cache if no unread message can explain the conflict. In that
-   * case, the server has lost messages, and writes based on the cached revision would fail forever.
+   * Called after a revision conflict. Invalidates the cache if the conflict can't be due to a message that this process
+   * hasn't read yet. That means that the server has lost messages, so writes based on the cached revision would fail
+   * forever.
    */
   #invalidateIfInconsistent(name: string, revision: number, last: number): void {
     const known = this.#cache.get(name)

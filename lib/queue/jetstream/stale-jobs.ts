@@ -6,8 +6,8 @@ import { decodeName, type QueueStreams } from './streams.js'
 const log = createDebug('telepathine:queue')
 
 /**
- * A header that shows that the stale jobs left by the latest server restart have been removed. It is set on the message
- * on the `started` subject, which records that restart.
+ * The header that marks the cleanup of stale jobs after the latest server restart as done. It is set on the message
+ * that records the restart, on the `started` subject.
  */
 const cleanupDoneHeader = 'Swept'
 
@@ -63,7 +63,10 @@ export class StaleJobCleaner {
     await messages.store(started.subject, started.data, { [cleanupDoneHeader]: '1' }, started.seq)
   }
 
-  /** Yields the jobs still in the stream that a consumer has delivered, up to a sequence number. */
+  /**
+   * Yields the jobs that a JetStream consumer has delivered but that are still in the stream, up to the sequence number
+   * `upTo`.
+   */
   async *#deliveredJobs({ config, delivered }: ConsumerInfo, upTo: number): AsyncGenerator<StoredJob> {
     const subject = this.#streamClient.subject('job', config.description ?? '', '*')
     // Skip consumers that belong to other applications.
@@ -77,7 +80,10 @@ export class StaleJobCleaner {
     }
   }
 
-  /** Whether an outcome, a dead letter or a later job with the same token has replaced a job. */
+  /**
+   * Whether a job is finished: it has an outcome, has become a dead letter, or has been followed by a later job with
+   * the same token.
+   */
   async #isFinished({ subject, seq }: StoredJob): Promise<boolean> {
     const messages = this.#streamClient
     const [service = '', token = ''] = subject.split('.').slice(-2)
@@ -86,8 +92,8 @@ export class StaleJobCleaner {
       messages.last('outcomes', 'outcome', token),
       messages.last('dead', 'dead', service, token),
     ])
-    // The dead letter must belong to this message or a later one. A job that is being retried is newer than its dead
-    // letter, and isn't finished.
+    // A dead letter's `Job` header is the sequence number of the message that failed. If it is lower than `seq`, this
+    // message is a retry of the dead letter, and isn't finished.
     return outcome !== undefined || (latest?.seq ?? 0) > seq || Number(letter?.headers.get('Job')) >= seq
   }
 }

@@ -85,12 +85,13 @@ export class QueueStreams {
   }
 
   /**
-   * Creates missing streams. Existing streams keep their operator's settings, but are updated to have at least this
-   * many replicas and to retain outcomes for at least the queue's `keep` time.
+   * Creates missing streams. Existing streams keep any settings that an operator has changed. They are only updated to
+   * have at least `replicas` replicas, and to retain outcomes for at least the queue's `keep` time.
    */
   async prepare(replicas: number): Promise<void> {
     this.#replicas = replicas
-    // Set this first to get the longer retry timeout, because the cluster may be electing a leader right now.
+    // Set this flag first, because it selects the longer retry timeout and the cluster may be electing a leader right
+    // now.
     this.#streamClient.isReplicated ||= replicas > 1
     for (const stream of await this.#buildStreamConfigs()) await this.#withRetry(() => this.#ensureStream(stream))
   }
@@ -110,10 +111,10 @@ export class QueueStreams {
   /**
    * Resolves to the sequence number of the last job that existed when the server started. Jobs up to that number may be
    * redeliveries, because a killed server loses the deliveries and acknowledgments that it hadn't written yet. If the
-   * server doesn't respond, it resolves to Infinity, which covers all jobs.
+   * server doesn't respond, the result is Infinity, which covers all jobs.
    *
-   * The number is kept in the in-memory stream for leases, which a restart clears. The first process that finds it
-   * missing replays the recent message removals, and then stores the new number.
+   * The number is kept in the in-memory stream for leases, which a restart clears. The first process that finds the
+   * number missing repeats any message removals that the server may have lost, and then stores the new number.
    */
   async getLastSeqBeforeStart(): Promise<number> {
     try {
@@ -264,7 +265,7 @@ export class QueueStreams {
     return this.#fetchStreamInfo(stream.name)
   }
 
-  /** Makes {@link Streams.consumer} look up each consumer again, because the server may have lost them. */
+  /** Makes {@link QueueStreams.consumer} look up each consumer again, because the server may have lost them. */
   clearConsumerCache(): void {
     this.#consumerNames.clear()
   }
@@ -296,8 +297,8 @@ export class QueueStreams {
             deliver_policy: DeliverPolicy.All,
             ack_wait: msToNanos(ackWaitMs),
             max_deliver: -1,
-            // Don't limit unacknowledged messages. Jobs that were requeued with a delay are treated as unacknowledged,
-            // so they would use up the limit and block all other jobs.
+            // Don't limit unacknowledged messages. The server treats jobs that were requeued with a delay as
+            // unacknowledged, so they would use up the limit and block all other jobs.
             max_ack_pending: -1,
             max_waiting: 8_192,
           }),
@@ -350,7 +351,7 @@ function getRequiredUpdate(wanted: NewStream, { config, cluster }: StreamInfo): 
   }
   // A `max_age` of 0 retains messages forever.
   const isShort = config.max_age > 0 && config.max_age < maxAge
-  // A stream has no history if it was created before its server joined a cluster.
+  // A stream keeps only one message per subject if it was created before its server joined a cluster.
   const lacksHistory = config.max_msgs_per_subject === 1 && history > 1
   if (!isShort && !lacksHistory && config.num_replicas >= replicas) return undefined
   return {

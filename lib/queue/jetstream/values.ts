@@ -14,11 +14,11 @@ import { encodeName, decodeLastSegment, type QueueStreams } from './streams.js'
  */
 const messageFormatVersion = 1
 const headerBytes = 14
-/** Maximum number of concurrent calls. Any more would only wait at the server until their requests timed out. */
+/** Maximum number of concurrent calls. Additional calls would only queue up at the server until they timed out. */
 const maxConcurrentCalls = 256
 /**
- * Maximum attempts to publish one write. A write is retried if another message came first but left the value's revision
- * unchanged.
+ * Maximum attempts to publish one write. A write is retried if it conflicts with a message that didn't change the
+ * value's revision.
  */
 const maxPublishAttempts = 100
 
@@ -97,8 +97,8 @@ export class StreamValues implements EngineValues {
   }
 
   /**
-   * Publishes a write that must follow the sequence number `after`. Resolves to its own sequence number, or to
-   * undefined on a conflict. Rejects if the result can't be determined.
+   * Publishes a message, provided that the last message on its subject has the sequence number `after`. Resolves to the
+   * new message's sequence number, or to undefined on a conflict. Rejects if the result can't be determined.
    */
   async #compareAndSet(subject: string, message: Buffer, after: number): Promise<number | undefined> {
     const messages = this.#streamClient
@@ -112,7 +112,8 @@ export class StreamValues implements EngineValues {
     })
     if (seq === undefined ? tries === 1 : !messages.isReplicated) return seq
     // The result is uncertain, because an earlier attempt's response was lost or a cluster may have accepted several
-    // concurrent writes. Check whether this write was stored first.
+    // concurrent writes. The first message that follows `after` is the winner, so check whether that message is this
+    // write.
     const first = await messages.next('values', subject, after + 1)
     if (first === undefined || getExpectedSequence(first.header) !== after) {
       throw new TelepathineError('ERR_QUEUE', 'JetStream no longer shows whether a value was stored')

@@ -5,7 +5,7 @@ import { type StreamClient, emptyBytes } from './messages.js'
 import { forEachInBatches, maxConcurrentRequests } from './requests.js'
 import type { QueueStreams } from './streams.js'
 
-/** A job that waits for other jobs. Its bytes distinguish it from any earlier job with the same token. */
+/** A job that depends on other jobs. `bytes` distinguishes it from any earlier job with the same token. */
 export interface DependentJob {
   readonly token: string
   readonly bytes: Uint8Array
@@ -98,8 +98,8 @@ export class StreamDependencies {
       const found = await Promise.all(
         tokens.slice(at, at + maxConcurrentRequests).map((token) => this.#checkDependency(token, id)),
       )
-      // It is safe to stop at an unfinished dependency without checking the rest. If one of them fails, the failure is
-      // propagated anyway, and a dead letter doesn't expire.
+      // Stop at the first unfinished dependency. Skipping the rest is safe, because any failure among them is recorded
+      // for this job anyway, and a dead letter doesn't expire, so a later check still finds it.
       const first = found.find((each) => typeof each === 'object') ?? found.find((each) => each === 'waits')
       if (first !== undefined) return first
     }

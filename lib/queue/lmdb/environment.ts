@@ -76,8 +76,8 @@ export class Environment implements Table {
   }
 
   /**
-   * Runs a function in a write transaction. Transactions run one at a time, because one that started after a fatal LMDB
-   * error would never finish.
+   * Runs a function in a write transaction. Transactions run one at a time, because a transaction that started after a
+   * fatal LMDB error would never finish.
    */
   async transaction(act: () => void): Promise<void> {
     const before = this.#lastTransaction
@@ -145,7 +145,8 @@ export class Environment implements Table {
       else database.transactionSync(act)
     } catch (error) {
       const cause = await getCommitError(error)
-      // The error code doesn't show whether LMDB is still usable, because ENOSPC and EIO occur in both cases.
+      // Test whether LMDB is still usable. The error code doesn't tell, because ENOSPC and EIO can be either fatal or
+      // recoverable.
       if (!isUsable(database)) {
         this.#fatalError = new TelepathineError('ERR_QUEUE', `the queue is being reopened: ${String(cause)}`, { cause })
       }
@@ -237,8 +238,8 @@ export async function openEnvironment(
     await closed
   }
   try {
-    // Take the exclusive lock even when sharing an open environment. Another process may be opening the directory right
-    // now, and hasn't asked this new engine to pause its commits.
+    // Call `runExclusive` even if this process already has the environment open, to wait for any other process that is
+    // opening the directory right now. That process hasn't asked this new engine to pause its commits.
     if (!isFirst) await runExclusive(() => undefined)
     return { environment: await current.environment, close: leave }
   } catch (error) {

@@ -7,9 +7,12 @@ import { TelepathineError } from '../../common/errors.js'
 import { readLines } from './lines.js'
 import type { SocketDirectory } from './socket-directory.js'
 
-/** A process that is opening the directory stops waiting for another process that hasn't responded for this long. */
+/** How long a process that is opening the queue's directory waits for each of the other processes to respond. */
 const responseTimeoutMs = 2_000
-/** How often a process sends a `wait` heartbeat after being asked to pause its commits, until it has done so. */
+/**
+ * Interval between the `wait` heartbeats that a process sends while it is pausing its commits for another process. The
+ * heartbeats stop once the pause has taken effect.
+ */
 const heartbeatIntervalMs = 500
 /**
  * Maximum time that a process pauses its commits for another process that is opening the directory, even if that
@@ -45,8 +48,8 @@ export class OpenCoordinator {
   readonly #id: string
   readonly #gate: TransactionGate
   /**
-   * Callbacks that grant other processes' open requests once this process has finished opening the directory. Undefined
-   * unless this process is opening it.
+   * The responses to other processes that want to open the directory, deferred until this process has finished opening
+   * it. Undefined unless this process is opening the directory.
    */
   #deferredGrants: (() => void)[] | undefined
 
@@ -70,8 +73,8 @@ export class OpenCoordinator {
         const { holdCount } = this.#gate
         const asked = await this.#pauseAllCommits()
         try {
-          // Start over if the pause isn't complete: a new process may have asked to open the directory in the meantime,
-          // or a paused process may have closed its connection and resumed its commits.
+          // Start over unless all other processes are still paused. A new process may have asked to open the directory
+          // in the meantime, or a paused process may have closed its connection and resumed its commits.
           const isExclusive = this.#gate.holdCount === holdCount && !this.#gate.isHeld
           if (isExclusive && asked.every(({ destroyed }) => !destroyed)) return open()
         } finally {
@@ -209,7 +212,8 @@ export class TransactionGate {
   }
 
   /**
-   * Blocks new transactions, and waits for the current one to finish. Resolves to a function that releases the hold.
+   * Closes the gate to new transactions, and waits for the current transaction to finish. Resolves to a function that
+   * releases this hold on the gate.
    */
   async hold(): Promise<() => void> {
     const { promise: hold, resolve } = deferred()

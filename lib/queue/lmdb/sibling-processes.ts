@@ -10,7 +10,8 @@ import { type SocketDirectory, openSocketDirectory } from './socket-directory.js
 const log = createDebug('telepathine:queue')
 
 /**
- * Notifications to another process that uses the queue are dropped while more than this many bytes are buffered for it.
+ * Maximum number of bytes to buffer for another process. While more are buffered, change notifications to that process
+ * are dropped.
  */
 const maxBufferedBytes = 1 << 20
 /**
@@ -39,7 +40,7 @@ export class SiblingProcesses {
   readonly #connections = new Map<string, Set<Socket>>()
   /** Connections on which the other process hasn't sent its ID yet. */
   readonly #unidentifiedSockets = new Set<Socket>()
-  /** Connections on which notices were dropped because the other process wasn't reading. */
+  /** Connections on which change notifications were dropped because the other process wasn't reading. */
   readonly #socketsWithDroppedNotices = new Set<Socket>()
   readonly #timers = new Set<NodeJS.Timeout>()
   readonly #livenessLocks: LivenessLocks | undefined
@@ -110,7 +111,8 @@ export class SiblingProcesses {
       siblingId = id
       this.#unidentifiedSockets.delete(socket)
       this.#onConnect(siblingId, socket)
-      // Both processes must recheck the queue, because either may have sent notices before they were connected.
+      // Both processes must recheck the queue, because either may have sent change notifications before they were
+      // connected.
       socket.write(`${recheckNotice}\n`)
       this.#listener?.onNotice(recheckNotice)
     })
@@ -155,8 +157,8 @@ export class SiblingProcesses {
     const sockets = this.#connections.get(id)
     this.#socketsWithDroppedNotices.delete(socket)
     sockets?.delete(socket)
-    // If another connection to this process remains, use it to ask the process to recheck the queue. It may have missed
-    // the last notifications on the closed connection.
+    // If there is still another connection to that process, use it to tell the process to recheck the queue. The
+    // process may have missed the last notifications on the closed connection.
     for (const other of sockets ?? []) return void other.write(`${recheckNotice}\n`)
     if (sockets === undefined) return
     this.#connections.delete(id)

@@ -33,8 +33,8 @@ const lockTimeoutsMs = [2, 10, 50]
 /** The initial interval for polling the write lock. It grows with the elapsed time. */
 const initialPollIntervalMs = 0.02
 /**
- * Flags that make a synchronous transaction part of the enclosing lmdb-js batch, by making it neither abortable nor
- * committed immediately.
+ * Transaction flags that make a synchronous transaction part of the enclosing lmdb-js batch. They turn off both the
+ * ability to abort it and its immediate commit.
  */
 const joinBatchFlags = 0 as TransactionFlags
 /** A key that is never stored. Removing it is a no-op that starts a batch. */
@@ -45,8 +45,8 @@ const testWriteCounterKey = ['trials']
 /** Runs a function in a transaction. Resolves when its changes are on disk. Callers MUST run one at a time. */
 export async function transact(database: Database, act: () => void): Promise<void> {
   if (await tryBatchWithRetries(database, act)) return
-  // No batch got the write lock in time, because Node.js's thread pool is busy or other processes kept winning the
-  // lock. Either way, the lock was free a moment ago, so fall back to a synchronous transaction.
+  // No lmdb-js batch got the write lock in time, because Node.js's thread pool is busy or other processes kept
+  // acquiring the lock first. Either way, the lock was free a moment ago, so fall back to a synchronous transaction.
   database.transactionSync(act)
 }
 
@@ -79,7 +79,10 @@ export async function canJoinBatches(database: Database): Promise<boolean | unde
   }
 }
 
-/** Tries to run a function inside a batch, with increasing timeouts for the lock. Resolves to whether it ran. */
+/**
+ * Tries to run a function inside an lmdb-js batch, with increasing timeouts for acquiring the write lock. Resolves to
+ * whether the function ran.
+ */
 async function tryBatchWithRetries(database: Database, act: () => void): Promise<boolean> {
   for (const waitMs of lockTimeoutsMs) if (await tryBatch(database, act, waitMs)) return true
   return false

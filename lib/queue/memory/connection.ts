@@ -126,8 +126,8 @@ export class MemoryConnection implements EmbeddedHost {
     const { clock, random, faults } = this.#deps
     type Call<A extends unknown[], R> = (...args: A) => Promise<R>
     /**
-     * Adds fault injection to a call that acquires a resource, such as a lock. It fails only before taking effect,
-     * because the caller needs the result to release the resource.
+     * Adds fault injection to a call that acquires a resource, such as a lock. Such a call can fail only before it
+     * takes effect, because the caller needs the result in order to release the resource.
      */
     const wrapAcquire =
       <A extends unknown[], R>(call: Call<A, R>): Call<A, R> =>

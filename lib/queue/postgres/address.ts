@@ -45,7 +45,10 @@ export function isPool(value: unknown): value is DatabasePool {
   return typeof connect === 'function' && typeof options === 'object' && typeof totalCount === 'number'
 }
 
-/** Returns a pool's URL without credentials, as far as it can be derived from the pool's options. */
+/**
+ * Builds a pool's URL, without credentials, from the pool's options. Any part that the options don't specify is left
+ * out.
+ */
 export function poolUrl({ options }: DatabasePool): string {
   const { connectionString, host: name = '', port, database = '' } = options as PoolOptions
   if (!connectionString) return `postgres://${name}${port ? `:${port}` : ''}/${database}`
@@ -53,8 +56,8 @@ export function poolUrl({ options }: DatabasePool): string {
 }
 
 /**
- * The connection options to read from a `pg` client instead of from the pool's options, because only a client applies
- * `pg`'s defaults.
+ * The connection options that are read from a `pg` client rather than from `pool.options`, because only a client fills
+ * in `pg`'s defaults for them.
  */
 const resolvedOptions = ['host', 'port', 'database', 'user', 'password', 'ssl']
 const otherOptions = [

@@ -147,8 +147,8 @@ export class BatchRunner {
   }
 
   #checkLeaseExpiry({ lease = [] }: BatchEvents): void {
-    // A database outage can make all leases expire. After a failed batch, wait one lease period before evicting other
-    // processes, so that they have time to renew.
+    // A database outage can make all leases expire. After a failed batch, wait one lease period before treating other
+    // processes as dead, so that they have time to renew their leases.
     const isSteady = systemClock.now() - this.#failedAt > leaseMs
     for (const [process, leftMs] of lease) if (leftMs <= 0 && isSteady) this.#deps.onLeaseExpired(process)
     const nextEndMs = Math.min(...lease.map(([, leftMs]) => (leftMs > 0 ? leftMs : Infinity)))

@@ -13,7 +13,10 @@ export interface PendingCall<Item, Result> {
   readonly reject: (error: unknown) => void
 }
 
-/** Queues calls so that they can share a statement. Its size is bounded by the number of concurrent calls. */
+/**
+ * Queues calls so that several of them can share one SQL statement. The queue's length is bounded by the number of
+ * concurrent calls.
+ */
 export class CallQueue<Item, Result> {
   #waiting: PendingCall<Item, Result>[] = []
 
@@ -88,7 +91,7 @@ export function takeFirst<Item>(items: Iterable<Item>, count: number): Item[] {
 export function createBatchedFunction<Item, Result>(
   run: (items: Item[]) => Promise<Result[]>,
 ): (item: Item, size?: number, group?: string) => Promise<Result> {
-  /** The groups in round-robin order. A group stays in the map while its statement runs. */
+  /** The queue for each group of calls, in round-robin order. A group stays in the map while its statement runs. */
   const groups = new Map<string, CallQueue<Item, Result>>()
 
   const runOne = async (): Promise<void> => {

@@ -10,7 +10,7 @@ const log = createDebug('telepathine:queue')
 
 /** Statement timeout for version 1 of the SQL functions, which return all pages in a single result. */
 const longStatementTimeoutMs = 30_000
-/** A statement's timeout grows by 1 ms for every this many bytes of arguments. */
+/** Scales a statement's timeout with its size: the timeout grows by 1 ms for every this many bytes of arguments. */
 const bytesPerTimeoutMs = 1_000
 
 const deadlockCode = '40P01'
@@ -40,7 +40,10 @@ export interface SqlClient {
   readonly version: number
 }
 
-/** Calls the schema's SQL functions through one statement scheduler. All failures are reported as `ERR_QUEUE`. */
+/**
+ * Calls the schema's SQL functions, queuing the calls in a `StatementScheduler`. All failures are reported as
+ * `ERR_QUEUE`.
+ */
 export class Database {
   readonly #scheduler: StatementScheduler
   readonly #schemaInfo: SchemaInfo
@@ -109,7 +112,7 @@ export class Database {
   }
 
   /**
-   * Calls a function in the schema of release 1.2.0, which has neither a procedure that sets the isolation level nor a
+   * Calls a function in the schema of release 1.2.0. That schema has no procedure that sets the isolation level, and no
    * `renew` function.
    */
   async #callV1Function(query: Query, name: string, values: unknown[]): Promise<string> {

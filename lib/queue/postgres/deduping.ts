@@ -17,7 +17,10 @@ const jsonOverheadBytes = 200
  */
 const minLockRetryMs = 2
 const maxLockRetryMs = 250
-/** The maximum retry delay grows by this much per locked job, so that their retries leave time for other work. */
+/**
+ * Scales the maximum retry delay with the number of locked jobs, in ms per job, so that the retries leave time for
+ * other work.
+ */
 const retryMsPerLockedJob = 10
 
 /** The pending calls for one `dedupe` ID, oldest first. */
@@ -27,7 +30,9 @@ interface DedupeIdCalls {
   retryDelayMs: number
 }
 
-/** The first `count` calls for a `dedupe` ID, merged into one job in the in-flight batch. */
+/**
+ * The calls for one `dedupe` ID that are part of the in-flight batch: the first `count` of them, merged into one job.
+ */
 interface SentCalls {
   readonly waiting: DedupeIdCalls
   readonly count: number
@@ -137,8 +142,8 @@ export class PendingDedupedJobs implements BatchParticipant {
 }
 
 /**
- * Merges the oldest calls for a `dedupe` ID into one job, and returns it with the number of calls merged. A job with a
- * blob is never merged with others, because its blob could then be leaked.
+ * Merges the oldest pending calls for a `dedupe` ID into one job. Returns that job and the number of calls merged. A
+ * job with a blob is never merged with others, because its blob could then be leaked.
  */
 function mergeCalls(calls: DedupeIdCalls['calls']): { readonly count: number; readonly job: DedupedJob } {
   const blobAt = calls.findIndex(({ item }) => item.blob !== undefined)

@@ -26,8 +26,8 @@ interface KeyRange {
 const estimatedKeyBytes = 16
 
 /**
- * Creates the function that lists keys. Concurrent calls share a statement, because an entity host lists about a
- * thousand groups at startup.
+ * Creates the function that lists a group's keys. Concurrent calls share a statement, because a peer that hosts
+ * entities lists about a thousand groups at startup.
  */
 function createKeyLister({ select }: SqlClient): EngineValues['keys'] {
   const list = createBatchedFunction(async (ranges: KeyRange[]) => {

@@ -1,13 +1,13 @@
 /**
- * An ID under which a process holds jobs, stored in each job's `holder` column. The database indexes held jobs only by
- * that column, so a search for one held job reads all jobs with the same holder ID. A process with very many jobs
- * therefore spreads them over several holder IDs, which differ from the process ID in the last four digits.
+ * A group of jobs that a process holds under one ID, which is stored in each job's `holder` column. The database
+ * indexes held jobs only by that column, so a search for one held job reads its whole group. A process with very many
+ * jobs therefore spreads them over several groups, whose IDs differ from the process ID in the last four digits.
  */
 import { randomUUID } from 'node:crypto'
 import type { DeliveryKey, BatchArguments } from './wire.js'
 
 export interface HeldJobGroup {
-  /** Undefined for the first holder, which uses the process ID. */
+  /** The value of the `holder` column. Undefined for the first group, which uses the process ID. */
   readonly id: string | undefined
   readonly keys: Set<DeliveryKey>
 }
@@ -21,8 +21,8 @@ export function newProcessId(): string {
 }
 
 /**
- * The holder IDs of one process; see {@link Holder}. An empty holder is never removed, because the database may list
- * jobs under it that this process doesn't know about.
+ * Spreads one process's held jobs over groups of limited size; see {@link HeldJobGroup}. An empty group is never
+ * removed, because the database may have jobs in it that this process doesn't know about.
  */
 export class HeldJobGroups {
   readonly #processId: string
@@ -30,7 +30,9 @@ export class HeldJobGroups {
   readonly #groups: HeldJobGroup[] = [{ id: undefined, keys: new Set() }]
   #reconcileFromIndex = 0
 
-  /** @param maxJobs the number of held jobs after which new jobs are claimed under another holder ID */
+  /**
+   * @param maxJobs the number of held jobs at which a group is full, so that new jobs are claimed into another group
+   */
   constructor(process: string, maxJobs: number) {
     this.#processId = process
     this.#maxJobs = maxJobs
@@ -45,8 +47,9 @@ export class HeldJobGroups {
   }
 
   /**
-   * Returns the range of holder IDs whose jobs the next reconciliation compares with the database, and the tokens of
-   * those jobs. Successive calls rotate through all holders.
+   * Selects the held jobs that the next reconciliation compares with the database. Returns a range of `holder` column
+   * values, and the tokens of this process's jobs in that range. Successive calls rotate through all of the process's
+   * values.
    */
   nextToReconcile(): Pick<Required<BatchArguments>, 'compared' | 'held'> {
     const first = this.#reconcileFromIndex

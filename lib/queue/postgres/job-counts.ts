@@ -9,11 +9,11 @@ import { maxRows } from './sql/define.js'
 import { type Hex, maxPriority, hexToString } from './wire.js'
 
 /**
- * Jobs are counted in rounds, with a growing limit on each count. This is the limit in the first round, and the factor
- * by which it grows in each later round.
+ * Jobs are counted in several passes, each with a higher limit on every count. This is both the limit in the first
+ * pass, and the factor by which the limit grows from one pass to the next.
  */
 const limitGrowthFactor = 10
-/** Maximum number of jobs that each counting round after the first may read, across all job names. */
+/** Maximum number of jobs that one counting pass may read, across all job names. It doesn't apply to the first pass. */
 const maxScanned = 100_000
 
 /** The condition and column order of each index whose first column is `service`. */

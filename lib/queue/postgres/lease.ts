@@ -41,8 +41,8 @@ export class ProcessLease {
   }
 
   /**
-   * A number that identifies the current uninterrupted period of the lease. If it is the same at two points in time,
-   * the lease was held throughout. Undefined while the lease may have expired.
+   * An ID for the current period during which the lease has been held without interruption. If two reads return the
+   * same ID, the lease was held the whole time between them. Undefined while the lease may have expired.
    */
   get term(): number | undefined {
     return systemClock.now() < this.#validUntil ? this.#currentTerm : undefined
@@ -66,8 +66,8 @@ export class ProcessLease {
   }
 
   /**
-   * Renews the lease once. The database times the lease from when it receives the statement, which is after `sentAt`,
-   * so this process always stops relying on the lease before it expires.
+   * Renews the lease once. This process times the lease from `sentAt`, whereas the database times it from when the
+   * statement arrives, which is later. This process therefore always stops relying on the lease before it expires.
    */
   async #renew(): Promise<void> {
     const sentAt = systemClock.now()

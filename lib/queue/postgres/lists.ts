@@ -19,8 +19,8 @@ export function createLists(pages: Database['pages'], lookups: JobLookups): Omit
     },
     held: async (service) => {
       const rows = await pages<ListedRow>('list', { service: toHex(service), state: 'held' })
-      // Remove duplicates. Pages are ordered by holder, so a job whose holder changes between two pages can appear
-      // twice.
+      // Remove duplicates. Pages are ordered by the `holder` column, so a job can appear twice if that column changes
+      // between two pages.
       const byToken = new Map(rows.map((row) => [row[0], row]))
       return [...byToken.values()]
         .sort(([, , one = 0], [, , other = 0]) => Number(one) - Number(other))

@@ -10,8 +10,9 @@ import { type Hex, type BatchArguments, type BatchEvents, toHex } from './wire.j
 /** The minimum polling interval for a request that is waiting for a lock. */
 const minPollIntervalMs = 10
 /**
- * Maximum number of lock acquisitions that one batch attempts, and also of lock requests that it removes. Each grant
- * updates the fencing token counter, and that row gets slower with every update within a statement.
+ * Maximum number of lock requests that one batch tries to grant. The same limit applies to the requests that it
+ * removes. Each grant updates the row of the fencing token counter, and repeated updates of a row within one statement
+ * get progressively slower.
  */
 const maxRequestsPerBatch = 200
 
@@ -29,9 +30,12 @@ interface LockWaiter {
 
 /** This process's waiting requests for one lock. */
 interface LockQueue {
-  /** Oldest first. */
+  /** The waiting requests, oldest first. */
   readonly waiters: Set<LockWaiter>
-  /** The ticket number (`turn`) of the first request in the database's queue, when this process last saw it. */
+  /**
+   * The ticket number (the `turn` column) of the first request in the database's queue for this lock, as last seen by
+   * this process.
+   */
   headTicket?: number | undefined
   /** When this process last saw the lock change hands, on the monotonic clock. */
   lastHandoffAt: number
@@ -204,8 +208,8 @@ export class PgLocks implements BatchParticipant {
    * notified when a lock is released. The delay is a quarter of the time since the lock last changed hands, multiplied
    * by the number of requests ahead. It is capped at a quarter of the time that the request has already waited.
    *
-   * @param place the request's position in the queue. It is unknown after the first attempt, when this process holds
-   *   the lock, and with SQL functions older than version 4.
+   * @param place the request's position in the queue. It is undefined in three cases: after the first attempt, while
+   *   this process holds the lock, and with SQL functions older than version 4.
    */
   #scheduleNextPoll(waiter: LockWaiter, place: readonly [headTicket: number, ahead: number] | undefined): void {
     waiter.hasAttempted = true

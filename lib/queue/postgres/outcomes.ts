@@ -10,8 +10,8 @@ import { hexToBytes, type Hex, type BatchArguments, type BatchEvents } from './w
 const maxWatchReadsPerBatch = 5_000
 
 /**
- * Reads and watches job outcomes. A watched job is checked when its worker's process sends a notification, and also
- * once a second.
+ * Reads and watches job outcomes. A watched job is checked once a second, and whenever the process that ran it sends a
+ * change notification.
  */
 export class OutcomeReader implements BatchParticipant {
   readonly #runner: BatchRunner
@@ -79,7 +79,8 @@ export class OutcomeReader implements BatchParticipant {
       }
       for (const token of watched) this.#notifyWatchers(token, found.get(token))
       if (this.#watches.size === 0) return
-      // This process sent the outcomes of the jobs that the batch settled, so it doesn't need to read them.
+      // Notify the watchers of the jobs that this batch finished. Their outcomes are in the batch's arguments, so no
+      // read is needed.
       const stored = new Map(args.changes?.map((change) => [change.token, 'outcome' in change ? change.outcome : null]))
       for (const [token] of settled) if (!watched.has(token)) this.#notifyWatchers(token, stored.get(token))
     }

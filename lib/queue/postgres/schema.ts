@@ -53,8 +53,8 @@ const v1EntryPoints = `step evict peers stage has abort revive rules set_rule re
   record_changes put_blob blob`.split(/\s+/)
 
 /**
- * The functions of release 1.2.0 that an upgrade must replace. They don't know about chunked blobs, processes with
- * several holder IDs, or the count of a job's lost workers.
+ * The functions of release 1.2.0 that an upgrade must replace. They don't support chunked blobs, processes that use
+ * several `holder` values (see `holders.ts`), or counting how often a job's worker was lost.
  */
 const replacedV1EntryPoints = ['evict', 'put_blob', 'blob', 'revive']
 const otherV1EntryPoints = v1EntryPoints.filter((name) => !replacedV1EntryPoints.includes(name))
@@ -69,8 +69,8 @@ as $$select * from @.${name}#(args, payload)$$;`,
     .join('')
 
 /**
- * Redirects the calls of releases 1.3.0 and 1.4.0 to the current functions, because their own would never claim a
- * quarantined job.
+ * Redirects the SQL calls of releases 1.3.0 and 1.4.0 to the current functions, because the functions of those releases
+ * would never claim a quarantined job.
  */
 const legacyEntryPointsSql = ['_2', '_3']
   .map((it) => proceduresSql(entryPoints, it) + forwardersSql(['place'], it))

@@ -8,14 +8,16 @@ interface ServerNoticeEmitter {
 }
 
 /**
- * For each client, the number of its commits whose wait for a synchronous standby was cancelled. One permanent listener
- * per client updates it, because a listener per statement would exceed the emitter's listener limit.
+ * For each client, the number of commits whose wait for a synchronous standby was cancelled. Each client gets one
+ * permanent listener that updates its count, because a listener per statement would exceed the emitter's listener
+ * limit.
  */
 const cancellationCounters = new WeakMap<object, { cancelled: number }>()
 
 /**
- * Returns a function that throws if, since this call, one of the client's commits stopped waiting for a synchronous
- * standby. It only works with `pg` clients, which emit the server's warning about that.
+ * Starts watching a client for commits that stop waiting for a synchronous standby. Returns a function that throws if
+ * there has been such a commit in the meantime. This works only with `pg` clients, because it relies on the server
+ * warning that they emit.
  */
 export function watchStandby(client: object): () => void {
   const counter = cancellationCounters.get(client) ?? trackCancelledWaits(client)

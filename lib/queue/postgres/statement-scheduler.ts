@@ -10,7 +10,7 @@ import { DisconnectedError, StalledConnectionError, type ConnectionSlot } from '
 const slowFailureThresholdMs = 1_000
 /** Delay before each connection attempt during an outage. */
 const reconnectDelayMs = 50
-/** The last connection attempt gets at least this long, so that its error shows the real cause instead of a timeout. */
+/** Minimum timeout for the last connection attempt, so that its error shows the real cause instead of a timeout. */
 const minConnectTimeoutMs = 250
 
 type StatementCallback<T> = (connection: PgConnection) => Promise<T>
@@ -94,7 +94,8 @@ export class StatementScheduler {
     if (isTransient || cause instanceof StalledConnectionError) return error
     if ((isDisconnected && isUnsent) || performance.now() - startedAt > slowFailureThresholdMs) {
       const forWaiting = markUnsent(error)
-      // An error from the server, such as a lock timeout, fails only waiting statements of the same kind.
+      // An error from the server, such as a lock timeout, rejects only the waiting statements of the same kind. Any
+      // other error rejects all of them.
       for (const failed of isFromServer(cause) ? [kind] : this.#waitingByKind.keys()) {
         for (const { reject } of this.#waitingByKind.get(failed) ?? []) reject(forWaiting)
         this.#waitingByKind.delete(failed)

@@ -9,7 +9,10 @@ import { isReadOnlyError, withReadOnlyFallback } from './connection.js'
 import type { SqlClient } from './database.js'
 import { hexToBytes, type Hex, type SchemaInfo, hexToString, toHex } from './wire.js'
 
-/** Delay before retrying a write whose key is reserved for another update that has kept conflicting. */
+/**
+ * Delay before retrying a write to a reserved key. A key is reserved for an update that has had repeated revision
+ * conflicts.
+ */
 const reservedKeyRetryDelayMs = 10
 
 /** A read or a write. A write without `bytes` removes the key. */
@@ -25,8 +28,8 @@ interface ItemRequest {
 }
 
 /**
- * The response to an `ItemRequest`. `found` returns the current item for a read or for a write that wasn't applied.
- * `unread` means that a write wasn't applied, and that the current item didn't fit in the result.
+ * The response to an `ItemRequest`. A `found` response contains the current item, for a read or for a write that wasn't
+ * applied. An `unread` response means that a write wasn't applied, and that the current item didn't fit in the result.
  */
 type ItemResponse = [
   at: number,

@@ -13,7 +13,7 @@ import { toDedupedArgument, type SchemaInfo, toJobArgument, type StagedJobResult
 
 /**
  * The engine can't see when the user's transaction commits, so it polls for the new job at intervals that double from
- * `firstPollMs` to `lastPollMs`. After that, the engine's regular once-a-second poll finds it.
+ * `minPollIntervalMs` to `maxPollIntervalMs`. After that, the engine's regular once-a-second poll finds the job.
  */
 const minPollIntervalMs = 10
 const maxPollIntervalMs = 640
@@ -75,9 +75,9 @@ export function createTransactions(engine: Engine, installed: SchemaInfo, notice
         if (pollDelayMs > minPollIntervalMs) schedulePoll(minPollIntervalMs)
         const staged = parseStagedResult(result) ?? { isInTransaction: true, unknown: [...(job.after?.tokens ?? [])] }
         if (staged.isInTransaction) return staged
-        // The job has been committed, but the client may not report that the commit stopped waiting for a synchronous
-        // standby. The queue therefore makes a commit of its own, because a standby that confirms this later commit
-        // also has the job. If the queue shares the user's pool, it only checks the client for warnings, because the
+        // The job has been committed, but may not have reached a synchronous standby, and the user's client may not
+        // report that. The queue therefore makes a commit of its own: a standby that confirms this later commit also
+        // has the job. If the queue shares the user's pool, it only checks the client for warnings instead, because the
         // callers waiting here may hold all of the pool's connections.
         if (checkStandby !== undefined) checkStandby()
         else await engine.putBlob(randomUUID(), new Uint8Array(1), true).catch(rethrowAsMaybeExecuted)

@@ -10,15 +10,15 @@ import type { Semaphore } from '../../common/async/semaphore.js'
 const log = createDebug('telepathine:queue')
 
 /**
- * Maximum number of operations (`maxRoundOperations`) and bytes (`maxRoundBytes`) per commit. A larger batch would
+ * Maximum number of operations (`maxBatchOperations`) and bytes (`maxBatchBytes`) per commit. A larger batch would
  * block the event loop.
  */
 const maxBatchOperations = 1_000
 const maxBatchBytes = 4 << 20
 const maxConflicts = 1_000
 /**
- * An update that has had revision conflicts for this long reserves its key for its next attempt. Otherwise, a process
- * with lower latency to the server would always win.
+ * How long an update may keep hitting revision conflicts before it reserves the key for its next attempt. Without a
+ * reservation, a process with lower latency to the server would always win.
  */
 const reserveKeyAfterMs = 50
 /**
@@ -28,8 +28,8 @@ const reserveKeyAfterMs = 50
 const maxReleaseAttempts = 10
 
 /**
- * An operation on one key. `get` resolves to the value, `delete` to whether there was one, and `update` to the second
- * element that `apply` returns.
+ * An operation on one key. `get` resolves to the value, `delete` resolves to whether the key had a value, and `update`
+ * resolves to the second element of the array that `apply` returns.
  */
 export type Operation =
   | { readonly kind: 'get' | 'delete' }
@@ -58,8 +58,8 @@ interface PendingOperation {
 type OperationResult = { readonly result: unknown } | { readonly error: unknown }
 
 /**
- * The result of applying a key's first queued operations to a value in memory. Callers receive their results only after
- * the engine has confirmed the write.
+ * The result of applying a batch of operations to a key's value in memory. Callers receive their results only after the
+ * engine has confirmed the write.
  */
 interface TentativeResult {
   readonly value: ItemValue | undefined
@@ -67,9 +67,10 @@ interface TentativeResult {
 }
 
 /**
- * Queues this process's operations on one key and runs them in rounds. A round applies the waiting operations in order
- * and stores only the final value. They all take effect at the time of that write, or of the read if nothing changes.
- * An operation therefore never joins a round in progress, where it could see a value from before it was called.
+ * Queues this process's operations on one key, and runs them in batches. A batch applies the waiting operations in
+ * order and stores only the final value. They all take effect at the time of that write, or of the read if nothing
+ * changes. A new operation therefore never joins a batch in progress, where it could see a value that was read before
+ * the operation was called.
  */
 export class KeyQueue {
   /** The promise for the most recently added operation. */
@@ -77,11 +78,11 @@ export class KeyQueue {
   readonly #deps: StoreDeps
   readonly #key: string
   #pendingOperations: PendingOperation[] = []
-  /** How many of the queued operations belong to the current round, which is committed as one write. */
+  /** How many of the queued operations belong to the current batch, which is committed as one write. */
   #batchSize = 0
   /**
-   * How many of the current round's operations were included in its latest tentative result, or undefined if none has
-   * been computed yet.
+   * How many of the current batch's operations `#applyOperations` applied in its latest run. Undefined if it hasn't run
+   * for this batch yet.
    */
   #appliedCount: number | undefined
 
@@ -116,8 +117,8 @@ export class KeyQueue {
         await this.#runBatch()
       } catch (error) {
         this.#failBatch(error)
-        // Reject the operations on the store's other keys that are waiting for the semaphore too. During an outage,
-        // each group of them would otherwise wait for another timeout.
+        // Also reject the operations on the store's other keys that are waiting for the semaphore. During an outage,
+        // they would otherwise time out one group after another.
         if (errorCodeOf(error) === 'ERR_QUEUE' && !getFailureInfo(error).isTransient)
           limit.rejectWaiting(markUnsent(error))
       }
@@ -132,8 +133,8 @@ export class KeyQueue {
     const { kind } = operation
     if (kind === 'update' && operation.seen !== undefined && this.#batchSize === 1) {
       const { value, outcomes } = this.#applyOperations(operation.seen)
-      // Try the write with the item that the caller read earlier. Only a write verifies that this item is still
-      // current, so an update that would change nothing must read the current value instead.
+      // Skip the read, and use the item that the caller read earlier for compare-and-set. Only a write verifies that
+      // this item is still current, so an update that would change nothing must still read the key.
       if (!isSameValue(value, operation.seen)) {
         const result = await this.#writeChange({ value, revision: operation.seen.revision })
         return result.isDone ? this.#settleOperations(outcomes) : this.#compareAndSet(result.found)
@@ -166,13 +167,14 @@ export class KeyQueue {
         if (hasClaimed) await this.#releaseReservation(startedAt, found)
         return this.#settleOperations(outcomes)
       }
-      // If the write conflicts, it returns a value that was read after this point, so all operations queued so far can
-      // safely join the retry.
+      // All operations queued so far can safely join a retry, because a conflicting write returns a value that was read
+      // after this point.
       this.#batchSize = this.#pendingOperations.length
       const claim = conflicts > 0 && clock.wall() - startedAt >= reserveKeyAfterMs ? startedAt : undefined
       const result = await this.#writeChange({ value, revision: found?.revision ?? 0, claim })
       if (result.isDone) {
-        // A value that replaces an expired one keeps the key's reservation, so release it explicitly.
+        // Overwriting an expired value doesn't clear this update's reservation of the key, so release the reservation
+        // explicitly.
         if (hasClaimed && found === undefined) await this.#releaseReservation(startedAt)
         return this.#settleOperations(outcomes)
       }
@@ -185,8 +187,8 @@ export class KeyQueue {
   }
 
   /**
-   * Releases this update's reservation of the key, so that other processes don't have to wait for it to expire. Only a
-   * write to a live value releases a reservation, so the value is rewritten unchanged.
+   * Releases this update's reservation of the key, so that other processes don't have to wait for the reservation to
+   * expire. It rewrites the current value unchanged, because only overwriting an unexpired value clears a reservation.
    */
   async #releaseReservation(claim: number, known?: Item): Promise<void> {
     try {
@@ -223,8 +225,8 @@ export class KeyQueue {
   }
 
   /**
-   * Handles a failed round by rejecting the writes that it sent. Its other operations had no effect, so after a
-   * transient failure they are retried in the next round, and otherwise they are rejected as unsent.
+   * Handles a failed batch by rejecting the writes that were sent. The batch's other operations had no effect. After a
+   * transient failure they are retried in the next batch, and otherwise they are rejected with `maybeExecuted: false`.
    */
   #failBatch(error: unknown): void {
     const [{ isTransient }, forUnsent] = [getFailureInfo(error), markUnsent(error)]

@@ -10,8 +10,8 @@ import type { KeyQueues } from './key-queues.js'
 import { checkString, maxKeyBytes, maxNameBytes, maxValueBytes } from './limits.js'
 
 /**
- * The symbol of a property that can be set on an update function, to pass the item that `getWithItem` returned for its
- * key. The update then skips its initial read, unless the key has changed since.
+ * A property key for passing a previously read item to `update`. Set it on the update function, with the item that
+ * `getWithItem` returned. The update then skips its initial read, unless the key has changed in the meantime.
  *
  * @internal
  */
@@ -107,7 +107,8 @@ export class Store<V = unknown> {
     checkString('key', key, 1, maxKeyBytes)
     if (typeof change !== 'function') throw invalidArgument('update function', change, 'a function')
     const fixed = typeof expiresAt === 'function' ? undefined : this.#checkExpiry(expiresAt)
-    // Without its own context, `change` would see the AsyncLocalStorage of another caller that shares the commit.
+    // Run `change` in this caller's async context. Otherwise, it would see the AsyncLocalStorage values of another
+    // caller whose write is in the same batch.
     const context = new AsyncResource('telepathine')
     const apply = (old: ItemValue | undefined): [ItemValue | undefined, Next] => {
       const next = context.runInAsyncScope(change, undefined, this.#decode(old))
@@ -121,8 +122,8 @@ export class Store<V = unknown> {
       return [this.#encode(next, expiry ?? old?.expiresAt ?? Infinity), next]
     }
     const item = (change as { [cachedItemSymbol]?: Item | ItemValue })[cachedItemSymbol]
-    // An item has no revision if the read was served from a write that was batched with it. Such an item can't be used
-    // for compare-and-set.
+    // If the earlier read was batched with a write, it returned the written value, which has no revision. Such an item
+    // can't be used for compare-and-set.
     const seen = item !== undefined && 'revision' in item ? item : undefined
     return (await this.#keyQueues.add(this.name, key, { kind: 'update', apply, seen })) as Next
   }

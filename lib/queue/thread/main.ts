@@ -23,8 +23,8 @@ const consumers = new Map<number, EngineConsumer>()
 const watches = new Map<number, () => void>()
 const heldDeliveries = new Map<number, Delivery>()
 /**
- * The held locks (`locks`) and the controllers that abort pending lock requests (`lockWaits`), by request serial
- * number.
+ * The held locks (`locks`) and the controllers that abort pending lock requests (`lockAbortControllers`), by request
+ * serial number.
  */
 const locks = new Map<number, EngineLock>()
 const lockAbortControllers = new Map<number, AbortController>()

@@ -16,7 +16,7 @@ type MethodEntry =
   | MethodEntries<Engine, ''>
   | { [Name in Capability]: MethodEntries<NonNullable<Engine[Name]>, `${Name}.`> }[Exclude<Capability, 'transactions'>]
 
-/** The methods that an engine in a thread may have, by path. */
+/** The methods that an engine in a thread may have, keyed by a path such as `add` or `values.get`. */
 export type EngineMethods = Omit<{ [Entry in MethodEntry as Entry[0]]: Entry[1] }, 'random' | 'stores.changeInPlace'>
 export type MethodPath = keyof EngineMethods
 
@@ -25,8 +25,9 @@ type MethodPathsWithArgument<Argument> = {
 }[MethodPath]
 
 /**
- * The paths of methods that need special code in the client, because they take a callback or don't return a promise.
- * This type makes the compiler enforce that.
+ * The paths (such as `values.get`) of the methods that can't simply be forwarded to the thread, because they take a
+ * callback or don't return a promise. This type makes the compiler check that the client has custom code for each of
+ * them.
  */
 export type CustomProxyMethodPath =
   | MethodPathsWithArgument<Callback | LockRequest>
@@ -38,8 +39,8 @@ export interface DeliveryRule {
   /** Returns whether a result ends the delivery, so that the thread can stop tracking it. */
   readonly endsDelivery: (result: unknown) => boolean
   /**
-   * Whether the method stores an outcome. If so, it rejects when the thread that delivered the job has failed, because
-   * the caller would otherwise assume that the outcome was stored.
+   * Whether the method stores an outcome. Such a method must reject if the thread that delivered the job has failed,
+   * because the caller would otherwise assume that the outcome was stored.
    */
   readonly storesOutcome?: true
 }

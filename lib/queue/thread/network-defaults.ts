@@ -28,8 +28,9 @@ export function getNetworkDefaults(): NetworkDefaults {
 }
 
 /**
- * Applies the parent thread's network settings, but only those that differ from this thread's. With `--use-openssl-ca`,
- * the CA list omits the CAs that OpenSSL trusts, so setting that list needlessly would remove them.
+ * Applies the parent thread's network settings, but only those that differ from this thread's. Setting an unchanged CA
+ * list isn't harmless: with `--use-openssl-ca`, the list omits the CAs that OpenSSL trusts, so setting it would remove
+ * them.
  */
 export function applyNetworkDefaults({
   caCertificates,

@@ -17,16 +17,16 @@ export const recoveryTimeoutMs = 5_000
 const discoveryWindowMs = 2_000
 
 /**
- * A server's view of the packets sent in its group, included in every recovery message. Messages are ordered, so the
- * status arrives after all packets that the server had sent by then.
+ * A server's sequence numbers and its list of live servers, included in every recovery message. Messages are delivered
+ * in order, so a status arrives after all packets that its server sent earlier.
  */
 interface ServerStatus {
   readonly own: SenderPosition
   /** The live servers that respond to recovery messages. */
   readonly servers: readonly string[]
   /**
-   * The latest packet seen from each recent sender that doesn't respond to recovery messages, because it is gone, runs
-   * release 1.1.0, or has only just been discovered.
+   * The latest sequence number seen from each server that has sent packets recently, but doesn't respond to recovery
+   * messages. Such a server is gone, runs release 1.1.0, or has only just been discovered.
    */
   readonly silent: readonly SenderPosition[]
 }
@@ -53,8 +53,8 @@ export class RecoveryChannel {
   /** Request handlers, keyed by method. A handler's result becomes the response body. */
   readonly handlers = new Map<string, (body: never, from: string) => unknown>()
   /**
-   * How long after a departed server's last packet its sequence number is still reported to other servers. 0 if
-   * recovery is disabled.
+   * How long this server keeps reporting a departed server's sequence number, measured from the departed server's last
+   * packet. 0 if recovery is disabled.
    */
   positionRetentionMs = 0
   readonly #hub: AdapterHub
@@ -85,8 +85,8 @@ export class RecoveryChannel {
   }
 
   /**
-   * Whether no other server responds to recovery messages, and none is likely to appear from a peer that has just
-   * joined.
+   * Whether this is the only server that takes part in recovery. False if another server responds to recovery messages,
+   * or if a peer has just joined and its servers may still be unknown.
    */
   get isAlone(): boolean {
     return this.servers.length === 0 && !this.#hub.hasRecentJoiner
@@ -146,8 +146,9 @@ export class RecoveryChannel {
   handleServerLost(uid: string): void {
     for (const { to, end } of this.#pendingRequests.values()) if (to === uid) end()
     if (this.positionRetentionMs === 0 || this.#sequences.lastSequence(uid) === 0) return
-    // The lost server's last packets may have reached only some servers, so exchange sequence numbers with the others.
-    // Wait a microtask first, because if only its message stream restarted, the server reappears immediately.
+    // Exchange sequence numbers with the remaining servers, because the lost server's last packets may have reached
+    // only some of them. Defer this to a microtask, because a server whose message stream has merely restarted
+    // reappears immediately.
     queueMicrotask(() => {
       const { servers } = this
       if (!servers.includes(uid)) for (const other of servers) this.exchangeStatus(other)
@@ -168,8 +169,8 @@ export class RecoveryChannel {
   }
 
   /**
-   * Handles a report that another server has packets that this one lacks. They may still be in flight, even from an
-   * unknown sender, so wait before treating them as a gap.
+   * Called when another server reports packets that this server hasn't received. Waits before treating them as lost,
+   * because they may still be in flight, even if their sender is unknown.
    */
   #expectPackets([uid, number, ageMs]: SenderPosition): void {
     if (number <= (this.#expectedSequences.get(uid) ?? 0)) return

@@ -1,8 +1,8 @@
 import type { Clock } from '../../common/time/clock.js'
 
 /**
- * How far a sending server has got: the sequence number and age of its latest packet. It has an age rather than a
- * timestamp, so that servers' clocks don't need to agree.
+ * The sequence number and age of the latest packet that a server has sent. Using an age rather than a timestamp means
+ * that the servers' clocks don't need to agree.
  */
 export type SenderPosition = readonly [uid: string, number: number, ageMs: number]
 
@@ -20,9 +20,9 @@ export interface PacketGap {
 }
 
 /**
- * A placeholder sequence number for a packet that is addressed only to sockets on the sending server. Other servers
- * receive such a packet only because any socket can join another socket's room, so losing it isn't treated as a gap.
- * The value is between 0 and 1, so that release 1.2.0 still delivers the packet.
+ * A placeholder sequence number for a packet that is addressed only to sockets on the sending server. Losing such a
+ * packet isn't treated as a gap. It is only sent to other servers in case one of their sockets has joined the target
+ * socket's room. The value is between 0 and 1, so that release 1.2.0 still delivers the packet.
  */
 export const untrackedSequence = 0.5
 
@@ -90,8 +90,8 @@ export class SequenceTracker {
   }
 
   /**
-   * Records that no more of a sender's packets will arrive up to the given sequence number, and reports a gap if any of
-   * them are missing.
+   * Advances a sender's sequence number, and reports a gap if this skips any packets. Call this only when the packets
+   * up to that number can no longer arrive.
    */
   advanceTo([uid, number, ageMs]: SenderPosition): void {
     if (uid !== this.#uid) this.#skipTo(uid, number, this.#clock.now() - ageMs)

@@ -8,7 +8,7 @@ import { type Audience, type ClientSession, matchesAudience, type StoredPacket }
 import type { SocketSessionTable } from './sessions.js'
 import type { SessionTransfers } from './transfers.js'
 
-/** A `socketsJoin`, `socketsLeave` or `disconnectSockets` operation, in the form sent to other servers. */
+/** The wire format of a `socketsJoin`, `socketsLeave` or `disconnectSockets` operation, as sent to other servers. */
 export interface SocketsChange {
   readonly opts: { readonly rooms: readonly string[]; readonly except: readonly string[] }
   readonly rooms?: readonly string[]
@@ -97,8 +97,9 @@ export class SessionRecorder {
     }
     const alreadyReceived: string[] = []
     for (const session of sessions) {
-      // Skip a session that has moved here from another server, if that server already added this packet. For an
-      // untracked packet, that is the case if it is addressed to the session's own socket.
+      // Skip a transferred session if its previous server has already added this packet. A packet with
+      // `untrackedSequence` has no number to compare, so treat it as already added if it is addressed to the session's
+      // own socket.
       if (number === untrackedSequence ? opts.rooms.has(session.sid) : session.hasHandledPacket(uid, number))
         alreadyReceived.push(session.sid)
       else add(session)
@@ -142,7 +143,7 @@ export class SessionRecorder {
   #trackSequence(uid: string, number: number, { rooms }: Audience): void {
     if (uid !== this.#uid) return this.#sequences.recordArrival(uid, number)
     // Don't record a send time for `socket.emit`, which is irrelevant to other servers' clients. A new server may emit
-    // to its own clients before it has discovered the others, and they must not treat that as missed packets.
+    // to its own clients before it has discovered the other servers, which must not treat those packets as lost.
     if (rooms.size !== 1 || !this.#adapter.sids.has([...rooms][0]!)) this.#sequences.recordSendTime()
   }
 
@@ -163,7 +164,8 @@ export class SessionRecorder {
       if (!session.mayNeedPackets(uid, number, at)) return
       this.#sessions.delete(session)
       // Close the connection, because reconnecting is the only way for a client to learn that it missed packets. If the
-      // sender was unknown until now, only disconnect recovered clients, because only they were guaranteed all packets.
+      // sender was unknown until now, only disconnect clients that have recovered a session, because other clients were
+      // never guaranteed that sender's earlier packets.
       const socket = this.#adapter.nsp.sockets.get(session.sid)
       if (socket === undefined || (isFirstContact && !socket.recovered)) return
       closed++

@@ -99,8 +99,8 @@ export class SessionRecovery {
   }
 
   /**
-   * Called when a socket is removed. Discards its session unless Socket.IO has persisted it, because the socket was
-   * otherwise disconnected deliberately or rejected by a middleware.
+   * Called when a socket is removed. Discards its session unless Socket.IO has persisted it. Socket.IO doesn't persist
+   * a socket that was disconnected deliberately or rejected by a middleware.
    */
   handleSocketRemoved(sid: string): void {
     const session = this.#sessions.bySid(sid)
@@ -126,8 +126,8 @@ export class SessionRecovery {
       const holder = lookup.holders.get(pid)
       if (this.#hasSession(pid)) await this.#transfers.catchUp([pid], lookup.silent)
       else if (holder !== undefined) {
-        // Extend the deadline if any session arrived. The response has a size limit, so this session may only come with
-        // a later request.
+        // Extend the deadline as long as transfers make progress. A response has a size limit, so it may contain only
+        // other clients' sessions, and this one has to be requested again.
         if (await this.#transfers.fetch(holder, [[pid, offset]], lookup)) end = this.#clock.now() + recoveryTimeoutMs
       } else if (lookup.isAlone && this.#channel.isJoining) continue
       // Look twice, because a single lookup can miss a session that is moving between servers.
@@ -190,7 +190,8 @@ export class SessionRecovery {
     this.#sessions.update(session, { state: 'resuming', until: this.#clock.now() + this.#heartbeatTimeoutMs })
     session.replayedCount = session.packets.length
     // Prevent a second recovery from the same offset. A client buffers replayed packets until it is connected, and
-    // keeps them if the connection fails first, so there would be no way to tell how many of them it has.
+    // keeps that buffer if the connection attempt fails. The server then couldn't tell how many of the packets the
+    // client has.
     if (session.replayedCount > 0) session.baseOffset = ''
     const { sid, rooms, data, packets } = session
     return { sid, pid, rooms: [...rooms], data, missedPackets: packets.map(toReplayArguments) }

@@ -26,7 +26,10 @@ type PackedSession = [
 
 /** Once a batch exceeds this size, no more sessions are added. */
 const fullBatchBytes = 4 << 20
-/** Maximum size of a session, chosen so that it still fits in a message after a nearly full batch. */
+/**
+ * Maximum encoded size of one session. A session of this size still fits in a message when it is added to a nearly full
+ * batch.
+ */
 const maxSessionBytes = maxMessageBytes - 4 * fullBatchBytes
 /**
  * An upper bound on the encoded size of one bookkeeping entry: a packet's offset and index, or a sender's UID and

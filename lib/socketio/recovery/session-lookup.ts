@@ -17,14 +17,14 @@ export interface LookupResult {
 }
 
 /**
- * Maximum number of sessions looked up in one batch of requests (a round). Their missed packets are all replayed in one
- * event loop iteration, and blocking the event loop for too long would make the server look dead.
+ * Maximum number of sessions looked up in one batch. Their missed packets are all replayed in one event loop iteration,
+ * and blocking the event loop for too long would make the server look dead.
  */
 const maxSessionsPerBatch = 50
 
 /**
- * Asks all servers which of them holds a session. Concurrent lookups are batched into rounds, so that many reconnecting
- * clients cause only a few messages.
+ * Finds the server that stores a client's session, by querying all servers. Concurrent lookups are batched, so that
+ * many reconnecting clients cause only a few messages.
  */
 export class SessionLookup {
   readonly #uid: string
@@ -40,8 +40,8 @@ export class SessionLookup {
   }
 
   /**
-   * Asks all servers which of them holds the session `pid`. Resolves to undefined if the result is incomplete: some
-   * server didn't respond, although this server or another one considers it alive.
+   * Queries all servers to find the one that stores the session with the private ID `pid`. Resolves to undefined if a
+   * server doesn't respond, although this server or another one considers it alive.
    */
   find(pid?: string): Promise<LookupResult | undefined> {
     if (this.#nextBatch === undefined || this.#nextBatch.pids.length === maxSessionsPerBatch) {
@@ -49,7 +49,7 @@ export class SessionLookup {
       const isOverflow = this.#nextBatch !== undefined
       const result = this.#lastBatchResult.then((previous) => {
         if (this.#nextBatch?.pids === pids) this.#nextBatch = undefined
-        // If the previous round of lookups failed, fail the rounds queued behind it too, so that they don't each wait
+        // If the previous batch of lookups failed, fail the batches queued behind it too, so that they don't each wait
         // for the same unresponsive server.
         return isOverflow && previous === undefined ? undefined : this.#queryServers(pids)
       })

@@ -38,8 +38,8 @@ export class ClientSession {
    */
   state: 'connected' | 'away' | 'resuming' = 'connected'
   /**
-   * While the client is connected, the time until which no packets are pruned. Otherwise, the time at which the session
-   * expires.
+   * For a disconnected client, the time at which the session expires. For a connected client, the time before which no
+   * stored packets are pruned.
    */
   until = 0
   /** `rooms` and `data` hold the socket's rooms and `socket.data` while the client isn't connected. */
@@ -47,15 +47,18 @@ export class ClientSession {
   data: unknown
   /** The stored packets, in delivery order. */
   packets: StoredPacket[] = []
-  /** The offset of the last packet before those in `packets`. Empty if a client can't resume from that point. */
+  /**
+   * The offset (packet ID) that immediately precedes the first entry in `packets`. Empty if the client can't resume
+   * from that offset.
+   */
   baseOffset = ''
   /** Whether packets may be missing, in which case the session is discarded when its connection closes. */
   mayHaveGaps = false
   /** The number of packets that were replayed before the socket was connected. */
   replayedCount = 0
   /**
-   * For each sending server, the last sequence number that was handled while the session was on another server. Those
-   * packets must not be added again.
+   * For each sending server, the last sequence number that was processed before this session was transferred here.
+   * Packets up to that number must not be added to the session again.
    */
   handledSequences: ReadonlyMap<string, number> | undefined
 
@@ -74,8 +77,8 @@ export class ClientSession {
   }
 
   /**
-   * Whether losing the packets from the server `uid` up to `number`, the last of which was sent at `sentAt`, could
-   * affect this client.
+   * Whether this client may be affected by lost packets from the server `uid`. `number` and `sentAt` are the sequence
+   * number and send time of the last lost packet.
    */
   mayNeedPackets(uid: string, number: number, sentAt: number): boolean {
     return this.since <= sentAt && !this.hasHandledPacket(uid, number)

@@ -7,17 +7,17 @@ import type { SocketSessionTable } from './sessions.js'
 import type { LookupResult } from './session-lookup.js'
 
 /**
- * A request to take over one session, identified by its private ID. `offset` is the last packet that the client
- * received, or empty if the client hasn't reconnected.
+ * A request to take over one session, identified by its private ID. `offset` identifies the last packet that the client
+ * received, and is empty if the client hasn't reconnected.
  */
 export type SessionClaim = readonly [pid: string, offset: string]
 
 interface ClaimRequest {
   readonly claims: readonly SessionClaim[]
   /**
-   * The latest sequence number that the requesting server knows for each sender. The server that holds the sessions
-   * must add all packets up to these before it responds. The requesting server then adds any packets that the holder
-   * hadn't seen.
+   * The latest sequence number that the requesting server knows for each sender. Before responding, the server that
+   * stores the sessions must add all packets up to these numbers to them. The requesting server then adds any packets
+   * that the responding server hadn't seen.
    */
   readonly positions: readonly SenderPosition[]
 }
@@ -87,9 +87,9 @@ export class SessionTransfers {
   }
 
   /**
-   * Records that a packet without a sequence number arrived, from a release 1.1.0 server with recovery disabled. This
-   * suspends session transfers for a while, because two servers can't agree on which of them adds such a packet to a
-   * session.
+   * Records the arrival of a packet without a sequence number, which comes from a release 1.1.0 server with recovery
+   * disabled. Session transfers are then suspended for a while, because the two servers in a transfer couldn't agree on
+   * which of them adds such a packet to the session.
    */
   recordUnsequencedPacket(): void {
     this.#lastUnsequencedPacketAt = this.#clock.now()
@@ -154,8 +154,8 @@ export class SessionTransfers {
   }
 
   /**
-   * Returns a reconnecting client's session, without the packets that it already has. If the session can't be resumed,
-   * returns undefined and usually discards it.
+   * Returns a reconnecting client's session, after dropping the packets that the client has already received. If the
+   * session can't be resumed, returns undefined and usually discards the session.
    */
   reclaim([pid, offset]: SessionClaim): ClientSession | undefined {
     const session = this.#sessions.byPid(pid)
@@ -197,9 +197,9 @@ export class SessionTransfers {
    */
   #getHandledSequences(session: ClientSession, senders: readonly string[]): [uid: string, number: number][] {
     const handled = new Map(senders.map((uid) => [uid, this.#sequences.lastSequence(uid)]))
-    // Keep the entries from the session's earlier servers. After a fast rolling deploy, it can contain packets from a
-    // sender that neither current server knows, and those would look like a gap once a later server learns of that
-    // sender.
+    // Keep the sequence numbers recorded by the session's previous servers. After a fast rolling deploy, the session
+    // can contain packets from a sender that neither server in this transfer knows. Without its number, a later server
+    // that learns of that sender would treat those packets as lost.
     for (const [uid, number] of session.handledSequences ?? []) {
       if (number > this.#sequences.lastSequence(uid)) handled.set(uid, number)
     }

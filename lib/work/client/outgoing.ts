@@ -84,9 +84,10 @@ export class OutgoingCall implements DeadlineItem, AttemptHistory, RoutedCall {
   /** The number of stream chunks received. */
   chunksReceived = 0
   /**
-   * How the next output message relates to those already received: it is the expected one (`next`), a duplicate of an
-   * earlier chunk (`repeated`), or it follows lost output (`behind`). The value stays `behind` until the lost output
-   * has been resent.
+   * How the next output message relates to those already received:
+   * - `next`: It is the expected message.
+   * - `repeated`: It duplicates an earlier chunk.
+   * - `behind`: Earlier output was lost. This state lasts until the lost output has been resent.
    */
   outputOrder: 'next' | 'repeated' | 'behind' = 'next'
   busyRetries = 0
@@ -113,13 +114,13 @@ export class OutgoingCall implements DeadlineItem, AttemptHistory, RoutedCall {
   outputFormat = 0
   selectorError: TelepathineError | undefined
   /**
-   * Only for sticky routing: `stickyQueue` is the call's queue, `sequence` is its position in that queue, and `isHeld`
-   * is whether the queue is holding it back.
+   * These fields are used only for sticky routing. `stickyQueue` is the call's queue, `sequence` is the call's position
+   * in that queue, and `isHeld` is true while the call is waiting to be sent.
    */
   stickyQueue: OrderedCallQueue | undefined
   sequence = 0
   isHeld = false
-  /** Creates the error for the last attempt, while the call is held back for a retry. */
+  /** Creates the error from the call's last attempt. It is set while the call is waiting for a retry. */
   createLastError: (() => TelepathineError) | undefined
   /** Called when the signal aborts or the handler that made the call ends. */
   abort: (reason?: unknown) => void = ignore

@@ -19,8 +19,8 @@ export interface AttemptHistory {
   /** The number of retries on another worker because a worker was busy. */
   busyRetries: number
   /**
-   * The number of retries on another worker because a worker was withdrawing the service, no longer served it, or was
-   * lost before the call was sent.
+   * The number of times that the call was rerouted to another worker. That happens if its worker is withdrawing the
+   * service, no longer serves it, or is lost before the call is sent.
    */
   reroutes: number
   /** The number of attempts that ended because the worker was lost or had no record of the call. */

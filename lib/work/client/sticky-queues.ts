@@ -21,7 +21,7 @@ export interface StickyQueueDeps {
   giveUp(call: OutgoingCall): void
 }
 
-/** Keeps one queue for each sticky routing key that has unsettled calls. A queue is removed when it becomes empty. */
+/** Keeps one queue for each sticky routing key that has pending calls. A queue is removed when it becomes empty. */
 export class StickyQueues {
   readonly #deps: StickyQueueDeps
   readonly #queues = new Map<string, StickyQueue>()
@@ -55,37 +55,37 @@ export class StickyQueues {
  * Sends the calls for one routing key in order, and holds them back while their worker is full or unreachable.
  *
  * A worker admits calls as they arrive, without acknowledging them. While it has free slots, calls are sent
- * immediately. Otherwise, they are sent in rounds of one frame each. The worker reads a frame in a single event loop
- * iteration, so no slot can become free between two calls in the frame. Each round is followed by a probe, whose
- * response arrives after all of that round's rejections.
+ * immediately. Otherwise, they are sent in batches of one frame each. The worker reads a frame in a single event loop
+ * iteration, so no slot can become free between two calls in the frame. Each batch is followed by a probe, whose
+ * response arrives after all of that batch's rejections.
  *
  * Ordering doesn't depend on the probe, because a rejected call is never resent if a later call may have been admitted.
  */
 export class StickyQueue implements OrderedCallQueue {
   readonly #deps: StickyQueueDeps
   readonly #onEmpty: () => void
-  /** The unsettled calls, ordered by `sequence`. */
+  /** The pending calls, ordered by `sequence`. */
   readonly #calls = new Set<OutgoingCall>()
   #lastSequence = 0
-  /** The highest `sequence` of any call whose attempt has finished and may have been executed. */
+  /** The highest sequence number among the calls that are no longer in flight and may have been executed. */
   #maxExecutedSequence = 0
   #lastSentCall: OutgoingCall | undefined
   /**
-   * The call whose input is still being sent in fragments. Later calls wait for it, because the worker would admit a
-   * small call first.
+   * The call whose large input is still being sent in fragments. Later calls wait until the upload ends, because a
+   * small call would otherwise overtake this one.
    */
   #uploadingCall: OutgoingCall | undefined
-  /** Cancels the scheduled sending of the next round (batch) of calls. Undefined if no round is scheduled. */
+  /** Cancels the wait before the next batch of calls is sent. Undefined if no batch is scheduled. */
   #cancelWait: (() => void) | undefined
   /**
-   * `#sentInRound` is the number of calls sent since the last round (batch) started, and `#requeuedInRound` is how many
-   * of those failed and were requeued.
+   * `#sentInBatch` is the number of calls sent since the last batch started. `#requeuedInBatch` is how many of those
+   * calls failed and were requeued.
    */
   #sentInBatch = 0
   #requeuedInBatch = 0
-  /** The maximum number of calls to send in one round (batch). */
+  /** The maximum number of calls to send in one batch. */
   #windowSize = Infinity
-  /** The number of consecutive rounds in which every call was requeued. */
+  /** The number of consecutive batches in which every call was requeued. */
   #failedBatches = 0
   #retryDelayMs = 0
 
@@ -157,8 +157,8 @@ export class StickyQueue implements OrderedCallQueue {
   }
 
   /**
-   * Schedules the next round of calls. This first waits for the end of the current event loop iteration, because the
-   * frame being read may contain more rejections, which can make it unnecessary to probe the worker.
+   * Schedules the next batch of calls. It first waits for the end of this event loop iteration, because the incoming
+   * frame may contain more rejections, which can make a probe unnecessary.
    */
   #scheduleNextBatch(): void {
     if (!this.#isSendingPaused) this.#cancelWait = this.#deps.clock.soon(() => this.#awaitRejections())
@@ -216,8 +216,8 @@ export class StickyQueue implements OrderedCallQueue {
   }
 
   /**
-   * Sets the window size to the number of calls that the worker admitted in the last round, or doubles it if the worker
-   * admitted all of them.
+   * Adjusts the batch size limit. If the worker admitted the whole last batch, the limit doubles. Otherwise, it drops
+   * to the number of calls admitted.
    */
   #adaptWindow(): void {
     const admitted = this.#sentInBatch - this.#requeuedInBatch

@@ -6,8 +6,8 @@ import type { RunningJobLookup } from './running-job-lookup.js'
 /** How long peers have to respond to a query, and the maximum delay before they are queried again. */
 const queryTimeoutMs = 2_000
 /**
- * The delay before retrying a claim that failed because this peer still holds the job, or hasn't discovered any other
- * peers yet.
+ * The delay before retrying a claim. It applies if the job is still running or waiting on this peer, or if this peer
+ * hasn't discovered any other peers yet.
  */
 const recheckDelayMs = 50
 /** If a peer with seeds hasn't discovered any other peer after this long, it assumes that it is alone. */
@@ -31,8 +31,8 @@ export class JobClaims {
    */
   readonly #heldJobTokens = new Set<string>()
   /**
-   * The possible duplicate deliveries that this peer has claimed, by token. The map is bounded by the services'
-   * `concurrency` options.
+   * The deliveries that this peer has claimed because they may be duplicates, by job token. The services' `concurrency`
+   * options limit the size of this map.
    */
   readonly #claimedDeliveries = new Map<string, Delivery>()
   readonly #startedAt: number
@@ -64,7 +64,7 @@ export class JobClaims {
   }
 
   /**
-   * Claims a delivery that may be a duplicate, which can take several rounds of queries. Resolves to:
+   * Claims a delivery that may be a duplicate, querying the other peers repeatedly if necessary. Resolves to:
    *
    * - `free` if this peer may start the job.
    * - `over` if the job has already finished or the delivery is outdated.
@@ -97,7 +97,7 @@ export class JobClaims {
     }
   }
 
-  /** Resolves to whether this peer or another live peer holds a job, or might hold it. */
+  /** Resolves to whether a job is, or might be, running or waiting for a slot on this peer or another live peer. */
   async isHeldAnywhere(token: string): Promise<boolean> {
     const [lookup] = this.#lookups
     return this.has(token) || (await lookup?.isHeldElsewhere(token, queryTimeoutMs)) === true

@@ -68,8 +68,8 @@ export class DeadLetterCleanup {
   }
 
   /**
-   * Message brokers don't support pagination, so each round reads from the start and skips the dead letters that it has
-   * already seen.
+   * Reads dead letters from a message broker in batches. Brokers don't support pagination, so each request reads from
+   * the start, and dead letters that were already seen are skipped.
    */
   async *#readBrokerBatches(name: string): AsyncGenerator<readonly StoredDeadLetter[]> {
     const seen = new Set<string>()

@@ -87,7 +87,10 @@ export class JobCall implements Call, HandlerContext {
     if (this.phase !== 'succeeded') this.phase = 'ended'
   }
 
-  /** Aborts the handler and its nested calls. This peer still holds the job and is responsible for settling it. */
+  /**
+   * Aborts the handler and its nested calls. This peer remains responsible for storing the job's outcome or requeuing
+   * it.
+   */
   end(reason: TelepathineError): void {
     this.finish()
     outsideRequest(() => this.#controller.abort(reason))

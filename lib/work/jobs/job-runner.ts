@@ -35,10 +35,10 @@ export class JobRunner {
   }
 
   /**
-   * Runs the handler. Resolves to a function that settles the job, which must not be called if the job has been
-   * requeued.
+   * Runs the handler. Resolves to a function that stores the job's outcome or requeues it. Don't call that function if
+   * the job has already been requeued.
    *
-   * @param parking for a job that was parked (marked as not yet started), resolves once the engine has stored that mark
+   * @param parking the engine write that marked the job as not yet started, or undefined if the job wasn't marked
    */
   async run(service: LocalService, call: JobCall, parking: Promise<void> | undefined): Promise<() => Promise<void>> {
     const { store, settlement } = this.#deps

@@ -17,7 +17,10 @@ const formatVersion = 1
  * to read such jobs, because they would start them too early.
  */
 const versionWithPredecessors = 2
-/** The index in a job record's list of fields at which the tokens of its predecessors (the `after` option) start. */
+/**
+ * The index of the first predecessor token among a job record's fields. Predecessors are the jobs in the `after`
+ * option.
+ */
 const firstPredecessorIndex = 12
 /** Maximum size of an encoded job record, in bytes. */
 const maxRecordBytes = 1 << 20
@@ -157,8 +160,8 @@ export function decodeStoredValue({ format, bytes }: StoredValue, blob: Uint8Arr
 
 /** Creates the error that users receive for a failed job. */
 export function jobError({ code, message, peer, record, attempt }: JobFailure): TelepathineError {
-  // `ERR_ABORTED` is included because a discarded job was a dead letter, and so has run. A denied job is considered
-  // executed only if it had an earlier attempt.
+  // `ERR_ABORTED` may mean that the job was discarded as a dead letter, in which case it has run. With `ERR_DENIED`,
+  // the job is considered executed only if it had an earlier attempt.
   const hasStarted = code === 'ERR_HANDLER' || code === 'ERR_PEER_LOST' || code === 'ERR_ABORTED'
   return new CallError(code, message, {
     peer,

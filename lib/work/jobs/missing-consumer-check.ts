@@ -10,9 +10,9 @@ import { confirmDelayMs } from './unreachable-worker-check.js'
 type ConsumptionStatus = 'consumed' | 'waiting' | 'unknown'
 
 /**
- * Detects a forgotten `durable: true`. It warns, once per job name, if this peer enqueues a job that nothing consumes,
- * and serves the same name without that option. The check is delayed, because a worker may be about to join the
- * cluster, or may use the queue without being a cluster member.
+ * Detects a forgotten `durable: true`. It warns if this peer serves a name without that option, and enqueues a job with
+ * that name that nothing consumes. Each job name causes at most one warning. The check is delayed, because a worker may
+ * be about to join the cluster, or may use the queue without being a cluster member.
  */
 export class MissingConsumerCheck {
   readonly #port: PeerPort

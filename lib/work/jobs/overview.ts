@@ -42,7 +42,10 @@ function needsWorker({ waiting, delayed, running = 0 }: QueueInfo): boolean {
   return waiting > 0 && running === 0
 }
 
-/** Returns placeholder counts for a job name that RabbitMQ doesn't report because this peer hasn't used it. */
+/**
+ * Returns placeholder counts for a job name that the engine didn't report. On RabbitMQ, only the names that this peer
+ * has used are reported.
+ */
 export function createUnknownCounts(service: string): JobCounts {
   return { service, waiting: 0, delayed: undefined, running: undefined, dead: undefined, atLeast: ['waiting'] }
 }

@@ -26,8 +26,8 @@ export class JobProducer {
   readonly #health: QueueHealth
   readonly #missingConsumerCheck: MissingConsumerCheck
   /**
-   * Has an entry for each `dedupe` ID whose large input is being uploaded as a blob. The promise resolves once the
-   * latest job with that ID has been sent to the engine.
+   * The uploads of large inputs that are in progress, by `dedupe` ID. Each promise resolves once the latest job with
+   * that ID has been sent to the engine.
    */
   readonly #uploadsByDedupeId = new Map<string, Promise<unknown>>()
 

@@ -2,7 +2,10 @@ import type { Gathered, GatherOptions, JobInfo } from '../types.js'
 import type { PeerPort } from '../../peer/port.js'
 import type { ServiceRegistry } from '../routing/service-registry.js'
 
-/** The name of the internal service that peers use to ask each other whether they hold a job. */
+/**
+ * The name of the internal service that peers use to ask each other whether a job is running or waiting for a slot
+ * there.
+ */
 export const jobLookupService = '\0holders'
 
 /** How long peers have to respond to a query about a job. */
@@ -63,7 +66,10 @@ export class RunningJobLookup {
     return [...results.values()].filter((response) => response !== false)
   }
 
-  /** Resolves to the response from the peer that holds the job, or undefined if no peer does. */
+  /**
+   * Resolves to the response from the peer where the job is running or waiting for a slot, or to undefined if there is
+   * no such peer.
+   */
   async queryJobWorker(query: JobQuery): Promise<JobQueryResponse | undefined> {
     return (await this.queryAll(query)).find(({ isHeld }) => isHeld)
   }

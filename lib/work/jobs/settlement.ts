@@ -25,7 +25,7 @@ import type { FailedJob } from '../../peer/types.js'
 
 const log = createDebug('telepathine:work')
 
-/** How long a job that is requeued without having started waits before it is delivered again. */
+/** The redelivery delay for a job that is requeued without having started. */
 const unstartedRequeueDelayMs = 500
 
 /**
@@ -243,8 +243,8 @@ export class JobSettlement {
 const initialUnreadableDelayMs = 1_000
 const maxUnreadableDelayMs = 60_000
 /**
- * If an unreadable job isn't redelivered to this peer within this time of becoming due, another worker is assumed to
- * have claimed it.
+ * How long an unreadable job stays tracked after its requeue delay has elapsed. If it isn't redelivered to this peer by
+ * then, another worker is assumed to have claimed it.
  */
 const unreadableJobTtlMs = 10_000
 const maxUnreadableJobs = 10_000
@@ -253,7 +253,10 @@ const maxUnreadableJobs = 10_000
 export class UnreadableJobs {
   readonly #jobs = new Map<string, { readonly service: string; readonly delayMs: number; readonly dueAt: number }>()
 
-  /** Records a delivery, and returns how long to leave the job for other workers, in milliseconds. */
+  /**
+   * Records that an unreadable job was delivered. Returns the requeue delay in milliseconds, which gives other workers
+   * time to claim the job.
+   */
   add(token: string, service: string, now: number): number {
     const known = this.#jobs.get(token)
     const delayMs = known === undefined ? initialUnreadableDelayMs : Math.min(2 * known.delayMs, maxUnreadableDelayMs)

@@ -25,9 +25,9 @@ interface Deps {
 }
 
 /**
- * Warns once if the queue lists a job as running but no cluster member has it, so its progress can't be read. This is
- * briefly true of every job as it starts and finishes, so the warning is issued only if a second check after a delay
- * confirms it. Only one job is checked at a time.
+ * Warns once if the queue lists a job as running, but no cluster member is running it. The progress of such a job can't
+ * be read. Every job is briefly in this state as it starts and finishes, so a second, delayed check must confirm it.
+ * Only one job is checked at a time.
  */
 export class UnreachableWorkerCheck {
   readonly #deps: Deps
@@ -38,8 +38,8 @@ export class UnreachableWorkerCheck {
    */
   #nextLookupAt = -Infinity
   /**
-   * The token to look up next, chosen at random from those passed to {@link checkToken} since the last lookup. Always
-   * choosing the first one could mean that some jobs are never checked.
+   * The token of the job to look up next. It is chosen at random from those passed to {@link checkByJobToken} since the
+   * last lookup, because always choosing the first one could leave some jobs unchecked.
    */
   readonly #sampledJob = { token: '', polls: 0 }
   readonly #random: Random
@@ -85,8 +85,8 @@ export class UnreachableWorkerCheck {
   }
 
   /**
-   * Removes the pending check, and warns immediately if this peer knows no other peers and doesn't consume the job's
-   * name itself. That case needs no confirmation, so even a short script gets the warning at shutdown.
+   * Cancels the pending check. If this peer knows no other peers and doesn't consume jobs with that name itself, it
+   * warns immediately, because no confirmation is needed. That way, even a short script gets the warning at shutdown.
    */
   flush(): void {
     if (this.#pendingCheck === undefined) return

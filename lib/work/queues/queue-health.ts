@@ -63,8 +63,8 @@ export class QueueHealth {
     }
     this.#overdueIntervals = 0
     const { engine } = this.#queue
-    // Probe by looking up an outcome, because job counts are expensive on JetStream. The exception is RabbitMQ (the
-    // only engine without `records`), which serves outcomes from memory, so its job counts are requested instead.
+    // Probe by looking up an outcome, because job counts are expensive on JetStream. On RabbitMQ (the only engine
+    // without `records`), request the job counts instead, because its outcome lookups are served from memory.
     const response = engine.records === undefined ? engine.depths() : engine.outcome(probeJobToken)
     void response.catch(this.reportFailure).finally(() => (this.#overdueIntervals = undefined))
   }

@@ -79,8 +79,9 @@ export class QueueIdentity implements PeerObserver {
   async update(found: string | undefined): Promise<string | undefined> {
     const stored = found ?? (await this.#createIdentity())
     const identity = stored && shortHash(`${stored} ${this.#queue.place}`)
-    // Reread the database ID on a mismatch, because the database may have moved to another server behind the same
-    // address. With the old ID, a peer that started after the move would appear to be using a copy.
+    // Reread the database ID if the identity has changed or another peer seems to use a different queue. The database
+    // may have moved to another server behind the same address. With an outdated ID here, peers that started after the
+    // move would appear to be using a copy.
     const mayHaveMoved = identity !== this.#identity || this.#findMismatchedPeers().size > 0
     const { values } = this.#queue.engine
     const database =
@@ -175,7 +176,7 @@ export class QueueIdentity implements PeerObserver {
     try {
       this.#isAdvertised = this.#port.advertise(advertName, advert)
     } catch {
-      // The peer's state is full. The next update retries the advertisement.
+      // The peer's replicated state has reached its size limit. The next update retries the advertisement.
       this.#isAdvertised = false
     }
     this.#scheduleComparison()

@@ -23,14 +23,14 @@ const advertName = 'wn'
 const advertKey = systemKey(advertName)
 const maxFrameBytes = 64 * 1024
 /**
- * `maxTokens` limits the tokens in a frame. `maxNames` limits the job names and the lock names separately, and each
- * name can be about 200 bytes long.
+ * `maxJobTokensPerFrame` limits the job tokens in a frame. `maxNamesPerFrame` limits the job names and the lock names
+ * separately, and each name can be about 200 bytes long.
  */
 const maxJobTokensPerFrame = 800
 const maxNamesPerFrame = 80
 /**
- * Sets the batching delay for notifications, which is the number of receivers divided by this value, in milliseconds.
- * Batching limits the number of frames sent in a large cluster.
+ * Notifications are batched for 1 ms per this many receivers. Batching limits the number of frames sent in a large
+ * cluster.
  */
 const receiversPerDelayMs = 4
 
@@ -42,14 +42,15 @@ export class QueueNotices implements PeerObserver {
   readonly frameByte = frameByte
   readonly #port: PeerPort
   /**
-   * The engine process ID and listener ID (`site`) that each other peer has advertised, by peer name. Like `#livePeers`
-   * and `#failedPeers`, it has at most one entry per cluster member.
+   * Each other peer's advertised process, by peer name. `id` is its queue engine's process ID, and `site` identifies
+   * where it listens (see `listenerId`). Like `#livePeers` and `#failedPeers`, this has at most one entry per cluster
+   * member.
    */
   readonly #processesByPeer = new Map<string, { readonly id: string; readonly site: string }>()
   readonly #livePeers = new Set<string>()
   /**
-   * Maps each peer that was declared dead to its engine process ID, until a refused connection confirms that its
-   * process has exited.
+   * The peers that were declared dead, each with its queue engine's process ID. An entry is removed once a refused
+   * connection confirms that the process has exited.
    */
   readonly #failedPeers = new Map<string, string>()
   #engine: EngineNotices | undefined
@@ -174,7 +175,7 @@ export class QueueNotices implements PeerObserver {
         id === undefined ? undefined : toOwnedBytes(encodeValue([id, listenerId(this.#port)], maxFrameBytes))
       if (this.#port.advertise(advertName, advert)) this.#advertisedProcessId = id
     } catch {
-      // The peer's state is full. The next notification retries the advertisement.
+      // The peer's replicated state has reached its size limit. The next notification retries the advertisement.
     }
   }
 }

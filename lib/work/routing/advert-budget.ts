@@ -6,13 +6,13 @@ const advertisementsPerMs = 5 / 1_000
 /** The number of advertisements that may exceed the rate limit before throttling starts. */
 const advertisementBurst = 12
 /**
- * The maximum amount by which a change in a worker's load can raise the priority of its advertisement. Priority
- * otherwise grows by one for each second since the last advertisement.
+ * The maximum priority that an advertisement gains from a change in the worker's load. It also gains one point of
+ * priority for each second since the worker's last advertisement.
  */
 const maxChangePriority = 64
 /**
- * While advertisements are throttled, some calls ask workers for their load directly. This is the average interval
- * between such calls, each of which costs four messages.
+ * The average interval between calls that probe workers for their load while advertisements are throttled. Each such
+ * call costs four messages.
  */
 const probeIntervalMs = 600
 const probeBurst = 3
@@ -41,7 +41,10 @@ export interface LoadUpdate {
  */
 export class AdvertisementBudget {
   readonly #peerCount: () => number
-  /** The time at which the allowed rate will have caught up with all the advertisements sent so far. */
+  /**
+   * When the advertisements sent so far will no longer count against the rate limit, as in a leaky bucket that has
+   * drained.
+   */
   #advertBucketEmptyAt = -Infinity
   #probeBucketEmptyAt = -Infinity
 
@@ -62,14 +65,15 @@ export class AdvertisementBudget {
 
   /** Whether a worker may advertise its update now. */
   allows({ inflight, previousInflight, ageMs, statusChange }: LoadUpdate, now: number): boolean {
-    // Random variation alone changes a load by about its square root, so normalize the change by that.
+    // A load of n calls fluctuates randomly by about the square root of n, so measure the change relative to that
+    // noise.
     const change = (inflight - previousInflight) ** 2 / (1 + Math.min(inflight, previousInflight))
     return ageMs / 1_000 + Math.min(maxChangePriority, 4 * change + statusChange ** 2 / 2) >= this.#getDebt(now)
   }
 
   /**
-   * Whether the next call should first ask its candidate workers for their current load. True if load advertisements
-   * are being throttled, which makes them stale, and few calls have asked recently.
+   * Whether the next call should probe its candidate workers for their current load. This is the case while load
+   * advertisements are throttled, and therefore stale, unless probes have reached their own rate limit.
    */
   shouldProbe(now: number): boolean {
     return this.#getDebt(now) > 1 && this.#probeBucketEmptyAt - now <= probeBurst * probeIntervalMs

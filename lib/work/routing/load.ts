@@ -25,8 +25,8 @@ export class LoadEstimate {
   #sentSinceReport = 0
 
   /**
-   * Records the number of calls that are running or waiting on the worker. `stamp` is the report's sequence number, and
-   * the report is ignored unless it is newer than the last one.
+   * Records the number of calls that are running or waiting on the worker. The report is ignored unless its `sequence`
+   * number is newer than that of the last report.
    */
   report(sequence: number, inflight: number): void {
     // Compare the sequence numbers modulo 2^32, because on a busy worker they wrap around within hours. This is safe

@@ -8,15 +8,15 @@ export type MissedRunPolicy = 'last' | 'all' | 'none'
 /** A run that came due less than this long before a peer started is treated as late rather than missed. */
 const lateToleranceMs = 10_000
 /**
- * A peer that was running all along still enqueues a run that is up to this late. After a longer stall, the peer is
+ * The longest stall after which a running peer still enqueues its overdue runs. After a longer stall, the peer is
  * treated as if it had just started.
  */
 const maxStallMs = 300_000
 /** A forward jump of the clock is accepted only after it has persisted for this long. */
 const clockJumpConfirmDelayMs = 5_000
 /**
- * If a schedule's last run is more than this far in the future, it was enqueued using a different clock, and either
- * that clock or this one is wrong.
+ * How far in the future a schedule's last run may be before a clock is considered wrong. The wrong clock may be this
+ * peer's or the one that enqueued the run.
  */
 const clockSkewToleranceMs = 60_000
 const maxGaps = 4
@@ -34,7 +34,7 @@ export interface ScheduleProgress {
   readonly gaps: readonly ScheduleGap[]
 }
 
-/** A period in which no run has been enqueued. Both bounds are exclusive. */
+/** A period whose scheduled runs were skipped. Both bounds are exclusive. */
 export interface ScheduleGap {
   readonly afterMs: number
   readonly untilMs: number
@@ -121,8 +121,8 @@ export function isProgressAhead({ lastMs }: ScheduleProgress, nowMs: number): bo
 
 function findGap(progress: ScheduleProgress, nowMs: number): ScheduleGap | undefined {
   const gap = progress.gaps.find(({ afterMs, untilMs }) => afterMs <= nowMs && nowMs < untilMs)
-  // A gap that the schedule hasn't resumed in is used only if this clock is far behind the last run. A clock that is
-  // only slightly behind would otherwise enqueue the runs skipped by a pause that has just ended.
+  // Use the gap of skipped runs only if the schedule has already resumed within it, or if this clock is far behind the
+  // last run. Otherwise, a clock that is only slightly behind would enqueue the runs that a recent pause skipped.
   return gap?.isOpen === true || isProgressAhead(progress, nowMs) ? gap : undefined
 }
 
@@ -140,8 +140,8 @@ function openGap({ lastMs, gaps }: ScheduleProgress, gap: ScheduleGap, afterMs: 
 }
 
 /**
- * Returns the schedule's gaps (periods of skipped runs), all marked as not open. Adds a new gap from `lastMs` to
- * `untilMs` if that period is longer than `aheadToleranceMs`.
+ * Returns the schedule's gaps (periods of skipped runs), with `isOpen` set to false on each. Adds a new gap from
+ * `lastMs` to `untilMs` if that period is longer than `clockSkewToleranceMs`.
  */
 function closeAndAddGap({ lastMs, gaps }: ScheduleProgress, untilMs: number): ScheduleGap[] {
   const added = untilMs - lastMs > clockSkewToleranceMs ? [{ afterMs: lastMs, untilMs }] : []
@@ -156,7 +156,7 @@ export class ScheduleClock {
   readonly #clock: Clock
   /** Unix time minus monotonic time. */
   #offsetMs = 0
-  /** `#runningSince`, `#readAt` and `#jumpedAt` are on the monotonic clock. */
+  /** `#runningSince`, `#lastReadAt` and `#clockJumpedAt` are on the monotonic clock. */
   #runningSince = 0
   #lastReadAt = -Infinity
   #clockJumpedAt: number | undefined
@@ -165,7 +165,7 @@ export class ScheduleClock {
     this.#clock = clock
   }
 
-  /** Marks the scheduler as not running until the clock is next read. */
+  /** Records that the scheduler hasn't been running, so that the next clock reading is treated as a fresh start. */
   interrupt(): void {
     this.#lastReadAt = -Infinity
   }

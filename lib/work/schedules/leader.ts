@@ -49,7 +49,7 @@ export class LeaderElections {
     for (const leader of this.#leaders) leader.start()
   }
 
-  /** Stops all campaigns until {@link start} is called again. */
+  /** Stops competing for leadership in all elections, until {@link start} is called again. */
   stop(why: string): void {
     for (const leader of this.#leaders) void leader.stop(why)
   }
@@ -60,7 +60,10 @@ interface CandidateDeps {
   readonly act: (hold: LockHold) => unknown
   readonly locks: Locks
   readonly clock: Clock
-  /** Called with any error that `act` throws, unless its signal has already been aborted. */
+  /**
+   * Called with any error that the leader function (`act`) throws, unless the function's signal has already been
+   * aborted.
+   */
   readonly failed: (thrown: unknown) => void
 }
 

@@ -87,8 +87,8 @@ export class ScheduledJobProducer {
     for (let at = timetable.next(lastMs - afterMs); at !== undefined && at <= untilMs; at = timetable.next(at)) {
       if (times.set(keyedToken(name, getRunKey(schedule, at)), at).size === maxBatchJobs) break
     }
-    // Also check the last job, which may have come from `runSchedule` and so have no scheduled time. If it stayed in
-    // the queue, it would block a schedule that doesn't allow overlap.
+    // Also check the schedule's most recent job, which has no scheduled time if `runSchedule` enqueued it. If that job
+    // stayed in the queue, it would block a schedule that doesn't allow overlap.
     if (token !== undefined && issuedAt <= nowMs - afterMs) times.set(token, issuedAt)
     return this.#cancelUnclaimed(name, [...times.keys()], Math.max(...times.values()) + afterMs)
   }
@@ -97,8 +97,9 @@ export class ScheduledJobProducer {
   async #cancelUnclaimed(name: string, tokens: readonly string[], expiredAt: number): Promise<void> {
     const states = await Promise.all(tokens.map((token) => isUnfinished(this.#engine, token)))
     const left = tokens.filter((_, at) => states[at])
-    // Cancel nothing if any job with this name is running, because it may be one of these jobs that started in time. If
-    // none was running after the expiry, none of them can start anymore.
+    // Cancel nothing if any job with this name is running, because the running job may be one of `tokens` that started
+    // before it expired. If no job was running after `expiredAt`, it is safe to cancel, because an expired job can't
+    // start.
     if (left.length === 0 || (await this.#getRunningNames(expiredAt)).has(name)) return
     // The job may have had earlier attempts, so the outcome must not claim that it was never executed.
     const outcome = encodeOutcome({

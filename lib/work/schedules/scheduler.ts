@@ -68,14 +68,14 @@ export class Scheduler {
   readonly #localSchedules = new Map<string, Schedule>()
   #knownQueueIdentity: string | undefined
   /**
-   * `#nextPollAt` is when to next poll for other peers' changes to schedules, and `#wakeAt` is when the timer for the
-   * next round of checks fires. Both are on the monotonic clock.
+   * `#nextPollAt` is the time of the next poll for schedule changes made by other peers. `#wakeAt` is the time of the
+   * next check for due runs. Both are on the monotonic clock.
    */
   #nextPollAt = 0
   #wakeAt = Infinity
   #cancelTimer: (() => void) | undefined
   #isRunning = false
-  /** The most recent round of checking schedules. Rounds run one at a time. */
+  /** The most recent tick, which is one check of all schedules. Ticks run one at a time. */
   #lastTick: Promise<void> = Promise.resolve()
 
   constructor(deps: SchedulerDeps) {
@@ -241,9 +241,9 @@ export class Scheduler {
     }
   }
 
-  // ---- Rounds
+  // ---- Periodic checks
 
-  /** Schedules a round of checking all schedules to start within `ms`, plus jitter. */
+  /** Schedules the next tick, which checks all schedules for due runs. It starts within `ms`, plus jitter. */
   #scheduleTick(ms: number): void {
     const { clock, random } = this.#deps.port
     const waitMs = Math.max(0, Math.min(ms, pollIntervalMs))
@@ -259,7 +259,8 @@ export class Scheduler {
   }
 
   /**
-   * Runs one round: polls for changes if necessary, enqueues the due jobs and schedules the next round. Never rejects.
+   * Runs one scheduler tick: polls for changes if necessary, enqueues the due jobs and schedules the next tick. Never
+   * rejects.
    */
   async #runTick(): Promise<void> {
     const { clock } = this.#deps.port

@@ -50,7 +50,7 @@ export class AdmissionQueue<T> {
   /**
    * Like {@link admit}, but ignores the queue limit. Use it for items whose number is limited elsewhere.
    *
-   * @param isUrgent if true, the item skips ahead, because urgent items get every second slot that becomes free
+   * @param isUrgent whether the item has priority. Every second slot that becomes free goes to an urgent item.
    */
   enter(item: T, isUrgent = false): Exclude<AdmissionDecision, 'full'> {
     if (this.running < this.concurrency) {

@@ -13,14 +13,17 @@ import type { ServeTrace } from '../tracing.js'
 import type { Call } from '../types.js'
 import type { HasSerial } from '../wire/serials.js'
 
-/** Flow control window: bytes of chunks that may be in flight or unread by the caller, including per-chunk overhead. */
+/**
+ * The size of a stream's flow control window, in bytes. It limits the chunks that are in flight or unread by the
+ * caller, including per-chunk overhead.
+ */
 export const creditWindowBytes = 256 * 1024
 const chunkOverheadBytes = 512
 /** The maximum number of bytes of chunks to buffer for a slow caller. */
 const maxQueuedBytes = 16 << 20
 /**
- * When no caller is reading a handler's values, the handler yields to the event loop after emitting this many. An
- * endless generator would otherwise prevent its own deadline from firing.
+ * The number of values that a handler can emit without a reader before it must yield to the event loop. An endless
+ * generator would otherwise prevent its own deadline timer from firing.
  */
 export const maxUnreadValues = 4_096
 
@@ -75,7 +78,9 @@ export class IncomingCall implements DeadlineItem, HandlerContext, Indexed {
   readonly arrivedAt: number
   socketWaitMs = 0
   dueAt: number
-  /** Whether the call is a push without an explicit timeout, whose deadline is set when the handler starts. */
+  /**
+   * Whether the call is a push without an explicit timeout. The deadline of such a push is set when its handler starts.
+   */
   readonly hasDefaultDeadline: boolean
   previousInBucket: DeadlineItem | undefined
   nextInBucket: DeadlineItem | undefined
@@ -103,8 +108,8 @@ export class IncomingCall implements DeadlineItem, HandlerContext, Indexed {
   /** Whether the call has ended. Its handler may still be running. */
   hasEnded = false
   /**
-   * Whether the handler has started (`hasStarted`), has returned a generator or stream (`hasSource`), and has finished
-   * (`isFinished`).
+   * `hasStarted` is set when the handler starts, `returnedStream` when it returns a generator or stream, and
+   * `isFinished` when it finishes.
    */
   hasStarted = false
   returnedStream = false
@@ -115,7 +120,8 @@ export class IncomingCall implements DeadlineItem, HandlerContext, Indexed {
   startedAt = 0
   tookMs = 0
   /**
-   * `followers` are the duplicate calls that share this call's result. In a duplicate, `leader` is the original call.
+   * `duplicates` holds the calls that have the same idempotency key and share this call's result. In each duplicate,
+   * `original` points back to this call.
    */
   duplicates: Set<IncomingCall> | undefined
   original: IncomingCall | undefined
@@ -303,7 +309,7 @@ export class ServedCall implements Call {
   emit(chunk: unknown): Promise<void> {
     const call = this.#call
     const sent: Promise<void> = call.emit(chunk).catch((error: unknown) => {
-      // If the handler doesn't await `emit`, the caller going away would otherwise cause an unhandled rejection.
+      // Mark the rejection as handled if the caller has gone away, because the handler may not be awaiting `emit`.
       if (!call.isCallerWaiting) sent.catch(() => undefined)
       throw error
     })

@@ -5,7 +5,7 @@ import type { IncomingCall } from './incoming.js'
 import { isInvalidInput } from './validation.js'
 import { getGraceRemedy } from '../../peer/shutdown/aborted.js'
 
-/** Reports accepted pushes that didn't succeed, because their callers have no way to learn of the failure. */
+/** Reports failures of pushes that were already accepted, because their callers have no way to learn of them. */
 export class PushFailureReporter {
   readonly #port: PeerPort
   readonly #counts: { dropped: number }

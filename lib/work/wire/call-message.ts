@@ -12,7 +12,7 @@ import { messageHeaderBytes, MessageKind, allocateMessage, readU32, writeU32 } f
  * `CallFlag.fragmented`, the input is omitted and sent separately.
  */
 
-/** The flags of a call message. The higher bits contain the `PayloadForm` of its input. */
+/** The flags of a call message. The higher bits contain the `PayloadFormat` of its input. */
 export const CallFlag = { push: 1, stream: 2, keyed: 4, fragmented: 8, traced: 16 } as const
 export const callPayloadFormatShift = 5
 

@@ -9,7 +9,7 @@ import type { ServiceRegistry } from '../routing/service-registry.js'
 import type { RPCServer } from '../server/server.js'
 import { UnresponsivePeerMonitor } from './unresponsive-peer-monitor.js'
 
-/** A peer that has left the cluster closes its connections within this time. */
+/** How long to wait for a peer that has left the cluster to close its connections. */
 const leaveTimeoutMs = 1_000
 
 /** A session that has both outgoing and incoming calls. */
@@ -37,7 +37,7 @@ export class ConnectionLossHandler {
    * session ends, and there is at most one per member.
    */
   readonly #endedIncarnations = new Map<string, number>()
-  /** This peer's incarnation when it last checked with other peers that they still have its calls. */
+  /** This peer's incarnation as of the last check. A change means that other peers may have dropped its calls. */
   #incarnation = 0
 
   constructor(
@@ -93,8 +93,8 @@ export class ConnectionLossHandler {
     const peer = session.name
     if (this.#monitors.has(peer)) return
     const monitor = new UnresponsivePeerMonitor(port, peer, {
-      // Ping with an empty frame only if the session has calls. Otherwise, the other peer may have no dispatcher, and
-      // would reject the frame.
+      // Ping with an empty frame only if the session has calls. If it has none, the other peer may not have a
+      // dispatcher, and would then reject the frame.
       ping: () => !session.isIdle && session.scheduleFrame(),
       hasCalls: () => !session.isIdle || port.backlog(peer) > 0,
       onLost: () => {
@@ -274,8 +274,8 @@ export class ConnectionLossHandler {
   }
 
   /**
-   * Verifies all calls if this peer has started a new incarnation while running. Other peers interpret the new
-   * incarnation as a restart, and drop their calls to and from this peer.
+   * If this peer's incarnation has changed while it was running, checks which calls the other peers still have. They
+   * interpret a new incarnation as a restart, and drop their calls to and from this peer.
    */
   checkOwnIncarnation(): void {
     if (this.#incarnation === this.#port.incarnation) return

@@ -5,12 +5,12 @@ import { SendWindow } from './send-window.js'
 import { thresholdHits, thresholds } from '../../common/pure/thresholds.js'
 
 /**
- * The largest number of bytes that a receiver on any release accumulates before it sends an acknowledgment. Older
- * releases always wait for this many.
+ * The maximum number of bytes that a receiver accepts before it sends an acknowledgment, across all releases. Older
+ * releases always wait for this many bytes.
  */
 const maxAckThresholdBytes = 4 * maxFragmentBytes
 /**
- * This receiver sends an acknowledgment after this many bytes, which is often enough that the sender's window never
+ * The number of bytes after which this release sends an acknowledgment. It is low enough that the sender's window never
  * fills up.
  */
 const ackThresholdBytes = 2 * maxFragmentBytes
@@ -126,8 +126,9 @@ export class FragmentSender {
   #sendPending(): void {
     for (;;) {
       const { isOpen } = this.#window
-      // When the window is full, stop only if an acknowledgment is expected. The window could be filled by a few
-      // fragments from each of many values, none with enough bytes to trigger an acknowledgment, which would deadlock.
+      // When the window is full, stop only if an acknowledgment is expected. Otherwise, sending could deadlock: the
+      // window may hold a few fragments from each of many values, none of which has enough bytes to trigger an
+      // acknowledgment.
       if (!isOpen && this.#transfers.some(isAckDue)) return
       const unsent = this.#transfers.filter(({ sentBytes, value }) => sentBytes < value.length)
       const transfer = unsent[isOpen ? this.#roundRobinIndex++ % Math.max(1, unsent.length) : 0]

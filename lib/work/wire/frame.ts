@@ -117,7 +117,7 @@ export interface LoadReport {
   readonly inflight: number
 }
 
-/** A reply flag indicating that the value follows in fragments. The higher bits contain the value's `PayloadForm`. */
+/** A reply flag indicating that the value follows in fragments. The higher bits contain the value's `PayloadFormat`. */
 export const replyFragmentedFlag = 1
 export const replyPayloadFormatShift = 1
 
@@ -142,7 +142,7 @@ export function createFrameHeader(sender: number, receiver: number): Buffer {
   return head
 }
 
-/** Allocates a message with room for `bytes` bytes of content. */
+/** Allocates a message with space for `bytes` bytes of content. */
 export function allocateMessage(kind: MessageKind, serial: number, bytes: number): Buffer {
   const message = Buffer.allocUnsafe(messageHeaderBytes + bytes)
   message[0] = kind

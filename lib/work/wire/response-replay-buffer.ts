@@ -31,12 +31,13 @@ export class ResponseReplayBuffer {
   #recentResponses: BufferedResponse[] = []
   #recentBytes = 0
   /**
-   * The responses that were sent before the pending probe, and are confirmed once the caller responds to that probe.
+   * The responses that are awaiting confirmation. They were sent before the pending probe, so the caller's response to
+   * that probe confirms them.
    */
   #confirmingResponses: BufferedResponse[] | undefined
   /**
-   * The number of pending confirmation probes that each cover at least `confirmAfterBytes` of responses. A probe is
-   * counted even if its responses have since been dropped from the buffer.
+   * The number of large batches of responses (at least `confirmAfterBytes` each) whose confirmation probe is still
+   * pending. A batch is counted even if its responses have since been dropped from the buffer.
    */
   #unconfirmedLargeBatches = 0
   #cancelTimer: (() => void) | undefined
@@ -62,13 +63,13 @@ export class ResponseReplayBuffer {
     this.#recentBytes += message.length + (rest?.length ?? 0)
     if (this.#recentBytes > maxBufferedBytes) {
       // The buffer is full, so drop its responses. Request a confirmation first, because a shutdown still needs to know
-      // when they have arrived.
+      // when the caller has received them.
       this.#requestConfirmation()
       this.clear()
     } else if (this.#confirmingResponses === undefined) this.#confirmSoon()
   }
 
-  /** Returns the serials of the calls whose final response is in the buffer. */
+  /** Returns the serial numbers of the calls whose final response is in the buffer. */
   getCompletedSerials(): Set<number> {
     const messages = this.#getAllResponses().map((response) =>
       response instanceof Uint8Array ? response : response[1],

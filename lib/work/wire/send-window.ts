@@ -16,7 +16,8 @@ export class SendWindow {
   #ackedBytes = 0
   #minRoundTripMs = Infinity
   /**
-   * The fragment whose round trip is being measured. It has arrived once a total of `end` bytes have been acknowledged.
+   * The current round-trip time measurement, which tracks one fragment. The measurement is complete once a total of
+   * `end` bytes have been acknowledged.
    */
   #roundTripSample: { readonly sentAt: number; readonly ackedBefore: number; readonly end: number } | undefined
 
@@ -54,8 +55,8 @@ export class SendWindow {
   }
 
   /**
-   * Stops counting `bytes` as in flight, without using them to measure the round trip. For bytes that will be
-   * acknowledged late or never.
+   * Stops counting `bytes` as in flight, without using them to measure the round-trip time. Use this for bytes that
+   * will be acknowledged late or never.
    */
   discard(bytes: number): void {
     this.#roundTripSample = undefined

@@ -6,7 +6,7 @@ export interface HasSerial {
   readonly serial: number
 }
 
-/** The maximum number of slots that the table grows to when an item's slot is already taken. */
+/** The maximum number of slots that the table can grow to in order to resolve a collision. */
 const maxSlots = 1 << 20
 
 /**
@@ -64,7 +64,7 @@ export class SerialTable<T extends HasSerial> {
     return this.size === 0 ? [] : this.#slots.filter((item) => item !== undefined)
   }
 
-  /** Asserts the table's invariants; see `CheckedTable`. */
+  /** Asserts the table's invariants; see `SelfChecking`. */
   check(): number {
     const { length } = this.#slots
     const items = this.#slots.filter((item) => item !== undefined)

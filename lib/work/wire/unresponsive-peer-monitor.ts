@@ -32,8 +32,9 @@ export interface MonitorHandlers {
 }
 
 /**
- * Monitors a peer that has been declared dead or doesn't respond on new connections. A process whose event loop is
- * blocked sends neither heartbeats nor a handshake, but its machine still accepts connections for it.
+ * Monitors a peer that has been declared dead or doesn't respond on new connections, to find out whether its process is
+ * still running. A process whose event loop is blocked sends neither heartbeats nor a handshake, but the operating
+ * system still accepts connections on its behalf.
  */
 export class UnresponsivePeerMonitor {
   readonly #port: PeerPort
@@ -57,8 +58,8 @@ export class UnresponsivePeerMonitor {
   }
 
   /**
-   * Called when the peer sends a frame. `deliver` is delayed until the heartbeat that follows the frame has marked the
-   * peer as alive. Otherwise, the application could get its result, make another call and find no worker.
+   * Holds back a frame from the unresponsive peer. `deliver` is called once the peer's next heartbeat has marked it as
+   * alive. Otherwise, the application could get its result, make another call and find no worker.
    */
   holdFrame(deliver: () => void): void {
     this.#unresponsiveMs = 0

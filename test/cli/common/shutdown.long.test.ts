@@ -140,7 +140,8 @@ t.test('a command that fails still gives a slow reader all of its output', posix
   const script = new Script(t, main, ['hear', address])
   script.child.stdout?.pause()
   await script.prints(() => script.stderr.includes('has stopped'))
-  // Let time pass by running another command, which takes longer than the failed command's exit delay.
+  // Wait until the failed command's exit delay has passed, by running another command that takes longer than that
+  // delay.
   await telepathine(t, ['stop', (await stallingPeer(t, 'GET /apps')).address, 'a/b', '--timeout', '2'])
   script.child.stdout?.resume()
   t.equal(await script.ended, 1)

@@ -2,7 +2,7 @@ import t from 'tap'
 import type { Telepathine } from '../../../lib/telepathine.js'
 import { Simulation } from '../../../simulation/simulation.js'
 
-/** Creates a settled cluster, and collects the reasons that its peers report in `peer:stop` events. */
+/** Creates a cluster and lets its peers join, then collects the reasons that they report in `peer:stop` events. */
 async function formed(peers: number, seed = 1, loss = 0): Promise<{ sim: Simulation; reasons: string[] }> {
   const sim = new Simulation({ peers, seed, loss })
   const reasons: string[] = []

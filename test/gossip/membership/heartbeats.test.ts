@@ -15,7 +15,10 @@ function idleCluster(size: number): Cluster {
   return cluster
 }
 
-/** Runs the cluster, and returns the mean number of timer wake-ups and of full ticks per running peer per second. */
+/**
+ * Runs the cluster, and returns how often per second the average running peer wakes up (`wakes`) and runs `tick()`
+ * instead of the idle fast path (`ticks`).
+ */
 function wakesIn(cluster: Cluster, seconds: number): { wakes: number; ticks: number } {
   const peers = cluster.peers.filter(({ up }) => up)
   for (const peer of peers) peer.wakes = peer.rests = 0

@@ -78,8 +78,8 @@ t.test(
     for (let round = 0; round < rounds; round++) {
       for (const [role, signal] of sample(faults, faults.length, random)) {
         const i = roles.indexOf(role) + random.below(2)
-        // Before killing an agent, waits for the pushes of mappers that have exited, because no process would be left
-        // to report their loss.
+        // Before killing an agent, wait until it has run the pushes from mappers that have already exited. If the kill
+        // lost those pushes, no process would be left to report it.
         const isAgentKilled = role === 'agent' && signal === 'SIGKILL'
         if (isAgentKilled) await settle(({ mapper }) => members.every(({ name }) => name !== mapper))
         await sleep(150 + random.below(400))

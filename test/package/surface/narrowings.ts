@@ -40,8 +40,8 @@ export function narrowings(before: string, now: string): string[] {
         continue
       }
       const compared = compare(what, declaration, other, oldUses.get(declaration) ?? new Set())
-      // `TelepathineEvents` is not an input, because no function accepts it as a value. Parameter types only use it to
-      // look up event names.
+      // `TelepathineEvents` may gain required members, because users never pass a value of that type to the library.
+      // Parameter types only use it to look up event names.
       const isTaken = name !== 'TelepathineEvents' && presentUses.get(other)?.has('taken') === true
       const demanded = demands(declaration, other, isTaken)
       found.push(...compared.found, ...demanded.map((key) => `${what}.${key} must now be given`))
@@ -67,7 +67,8 @@ function compare(what: string, before: Declaration, now: Declaration, uses: Read
   const parameters = listText(before.parameters)
   const added = listText(now.parameters.slice(before.parameters.length))
   const ask = (what: string, before: Shape, now: readonly Shape[], use: Use): void => {
-    // A tuple holds an event's arguments, and adding more of them doesn't break listeners.
+    // A tuple type represents an event's arguments. Compare tuples as listener signatures, because adding an argument
+    // doesn't break existing listeners.
     const areValues = use === 'given' && [before, ...now].every(({ type }) => type.startsWith('['))
     if (!areValues) return void questions.push({ what, parameters, added, before, now, use })
     const [listener, ...listeners] = [before, ...now].map(({ type }) => typeShape(`(...values: ${type}) => void`))

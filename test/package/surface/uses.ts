@@ -33,7 +33,7 @@ export function usesOf(surface: Surface): ReadonlyMap<Declaration, ReadonlySet<U
       return
     }
     const known = uses.get(declaration) ?? new Set()
-    // Only the library implements its classes, so a class is never treated as an input.
+    // Users never implement the library's classes, so a class is never treated as an input to the library (`taken`).
     if (known.has(use) || (use === 'taken' && declaration.kind === 'class')) return
     uses.set(declaration, known.add(use))
     for (const base of declaration.bases) visit(module, base, use)
@@ -63,8 +63,9 @@ export function usesOf(surface: Surface): ReadonlyMap<Declaration, ReadonlySet<U
       if (use) mark(module, name, use)
     }
   }
-  // Classify the types that no class, function or constant refers to. Such an interface describes data that peers
-  // share, so it is an output. Any other type describes something that users write, so it is also an input.
+  // Classify the remaining types, which no class, function or constant refers to. The interfaces among them describe
+  // data that peers share, so treat them as outputs of the library (`given`). The others describe something that users
+  // write, so treat them as both outputs and inputs (`taken`).
   for (const { declarations } of surface.values()) {
     for (const declaration of declarations.values()) {
       const isData = declaration.kind === 'interface'

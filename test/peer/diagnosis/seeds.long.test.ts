@@ -48,8 +48,8 @@ t.test('without a logger, an isolated peer warns once, listing its seeds and why
     const seed = await start([closed])
     seed.addPeer(`localhost:${seed.port}`)
     await start([closed, (await start([])).name])
-    // A peer with a logger reports its seeds two health checks later than the other peers emit their process warnings.
-    // Waiting for that log message gives any duplicate warning time to appear.
+    // A peer with a logger logs its "no seed is responding" warning two health checks after the other peers have
+    // emitted their process warnings. Wait for that log message, so that any duplicate warning has time to appear.
     const logger = new Logged()
     await start([closed], { logger })
     await until(() => logger.warnings.some((line) => line.includes('no seed is responding')))

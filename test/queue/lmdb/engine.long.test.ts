@@ -63,7 +63,7 @@ t.test('a consumer stays within its concurrency, whether jobs are finished, requ
   const settle = async (delivery: Delivery): Promise<void> => {
     const [running = 0] = (await engine.depths()).map((depth) => depth.running)
     most = Math.max(most, running)
-    // Settle some jobs twice concurrently, as happens when a service is withdrawn just as its handler finishes.
+    // Finish and requeue some jobs concurrently, as happens when a service is withdrawn just as its handler returns.
     const again = delivery.attempt === 1 && delivery.token.endsWith('3')
     await Promise.all([
       again ? engine.requeue(delivery, 0, 'counted') : engine.finish(delivery, new Uint8Array(1)),

@@ -145,7 +145,7 @@ t.test('batched statements on PostgreSQL', { skip: noPostgres ?? false }, async 
     t.equal(await tryLock(heir.engine), undefined)
     t.strictSame(await heir.engine.directory.peers(), ['heir'])
 
-    // Simulate that the process was alive after all, and that a firewall had refused the connections to it.
+    // Simulate a process that was alive all along, behind a firewall that refused connections to it.
     gone.intercept = undefined
     await gone.engine.bury(held[1] as Delivery, failure)
     await gone.engine.finish(held[0] as Delivery, success)

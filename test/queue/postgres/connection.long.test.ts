@@ -23,8 +23,8 @@ t.test('with a read-only PostgreSQL server', { skip: noPostgres ?? false }, asyn
   t.teardown(() => server.remove())
   let roles = 0
   /**
-   * Creates a role whose sessions keep the read-only mode that they started with, like connections to an address that
-   * has failed over.
+   * Creates a role that can be made read-only. Its sessions keep the mode that they started with, which simulates
+   * connections that still lead to a read-only server after a failover.
    */
   const newRole = async () => {
     const name = `role${++roles}`

@@ -26,8 +26,8 @@ export type CallFactData =
   | { readonly is: 'answered'; readonly id: number; readonly result: number }
   | { readonly is: 'failed'; readonly id: number; readonly code: string; readonly maybeExecuted: boolean }
   /**
-   * `places` lists the indices of the values that a stream yielded. `expected` is the number of values that were sent,
-   * if the stream ended without an error.
+   * Reports the results of a streaming call. `places` lists the indices of the values that arrived. `expected` is the
+   * number of values that were sent, and is only set if the stream ended without an error.
    */
   | {
       readonly is: 'streamed'

@@ -38,8 +38,8 @@ export class CallHandlers {
     if (blocksMs !== undefined && this.mayBlock) {
       host.report({ is: 'stalled', ms: blocksMs })
       host.block(blocksMs)
-      // In a simulation, `block` returns immediately and only delays timers and I/O, so the handler has to wait for a
-      // timer to be affected.
+      // In a simulation, `block` returns immediately and only delays timers and I/O. Wait for a timer, so that this
+      // handler is delayed too.
       await this.#sleep(1)
     }
     if (takesMs > 0 && this.maySleep) await this.#sleep(takesMs)
@@ -77,7 +77,7 @@ export class CallHandlers {
     return readable
   }
 
-  /** Increments `openSources`, and returns an idempotent function that decrements it again. */
+  /** Increments `openStreamCount`, and returns an idempotent function that decrements it again. */
   #trackOpenStream(): () => void {
     let isOpen = true
     this.openStreamCount++

@@ -8,8 +8,8 @@ export interface CallHost {
   block(ms: number): void
   report(happening: FactData): void
   /**
-   * Reports a fact from inside a handler. If a `react` command is waiting for a handler to run, this also runs that
-   * command.
+   * Reports an observation from inside a handler. This also runs any command that a `react` command has deferred until
+   * the next handler call.
    */
   handle(happening: FactData): void
   nextId(): number

@@ -4,8 +4,8 @@ import type { SubModel, ProcessState, RunGroundTruth } from '../model/truth.js'
 import { defaultTimeoutMs } from './plan.js'
 
 /**
- * A call must survive its peers being unresponsive for this long. This is slightly less than the five minutes that the
- * library waits.
+ * A call must not be lost if its caller or worker is unresponsive for up to this long. This is slightly less than the
+ * library's five-minute timeout.
  */
 const maxUnresponsiveMs = 290_000
 /** Deadlines are grouped into time buckets, so a call can time out up to one bucket late. */
@@ -179,7 +179,7 @@ export class CallModel implements SubModel {
   }
 }
 
-/** Tracks what has happened in the current round, which started when the previous `settle` step finished. */
+/** Tracks what has happened since the previous `settle` step finished. */
 class RoundState {
   /** The worker for each routing key. */
   readonly workers = new Map<string, ProcessState>()
@@ -201,7 +201,7 @@ class RoundState {
     if (fact.is === 'started' || fact.is === 'stopping' || fact.is === 'killed') this.#haveProcessesChanged = true
   }
 
-  /** Whether the set of workers that a caller sees may have changed during this round. */
+  /** Whether the set of workers that a caller sees may have changed since the last `settle` step. */
   mayHaveMembershipChanged(caller: ProcessState): boolean {
     return this.#haveProcessesChanged || this.#processesThatSawDeath.has(caller)
   }

@@ -56,8 +56,8 @@ export class CallProgram {
   }
 
   /**
-   * Called when a `settle` step starts. Handlers stop blocking the event loop now, and stop sleeping after
-   * `overloadDurationMs`.
+   * Starts winding down the slow handlers when a `settle` step starts. They stop blocking the event loop immediately,
+   * and stop sleeping after `overloadDurationMs`.
    */
   stopSlowHandlers(): void {
     const settleCount = this.#settleCount
@@ -73,7 +73,7 @@ export class CallProgram {
     return this.#activityCount + this.#work.stats.served
   }
 
-  /** Called once the cluster has settled. Reports the resources that are still held, and re-enables slow handlers. */
+  /** Called once the cluster has converged. Reports the resources that are still held, and re-enables slow handlers. */
   onSettled(): void {
     const handlers = this.#handlers
     const { pending, waiting, inflight, heldBytes } = this.#work.stats
@@ -115,7 +115,7 @@ export class CallProgram {
       report({ is: 'failed', id, code: String(code), maybeExecuted })
     }
     this.#openCalls--
-    // Count the end of the call as activity, because the worker only learns of it a moment later.
+    // Treat the end of the call as activity, because the worker only learns a moment later that the call has ended.
     this.#activityCount++
   }
 

@@ -85,13 +85,13 @@ class DedupeIdModel {
   }
 
   /**
-   * Checks that `enqueue` returned the previous job's token, unless a worker had already claimed that job or it had
-   * ended.
+   * Checks that `enqueue` was deduplicated, meaning that it returned the previous job's ID. This isn't required if that
+   * job had already been claimed by a worker or had ended.
    */
   #checkReturnedJobId(before: CommandCall<JobStep>, call: CommandCall<JobStep>): void {
     const [token, until] = [before.response?.value, call.to + 1 + 4 * this.#world.latencyMs[1]]
-    // In these cases a job can be claimed without having started, because it is waiting for its process or for a
-    // canceled handler to free its slot.
+    // In the following cases, a worker may have claimed the job without starting it yet. The job may be waiting for the
+    // worker's process, or for a canceled handler to free its slot.
     const hadFault =
       this.#history.hadFault(['stall', 'cut', 'away', 'fail'], 0, until) ||
       this.#history.processes.some(({ leavesAt }) => leavesAt <= until) ||
@@ -110,8 +110,8 @@ class DedupeIdModel {
   }
 
   /**
-   * Whether a waiting job may have ended without running by this time, because it expired or because its worker was
-   * killed on its last attempt.
+   * Whether a waiting job may have ended by time `at` without running. This happens if it expires, or if its worker is
+   * killed during its last attempt.
    */
   #mayHaveEndedWithoutRun(at: number): boolean {
     return (

@@ -99,8 +99,8 @@ class DurableStepGenerator {
   }
 
   /**
-   * Adds a job that kills its workers, with healthy jobs before and after it. One healthy job may run for over a
-   * minute, which is longer than a quarantined job can block the next one.
+   * Adds a poison job, which kills its workers, with healthy jobs before and after it. One of the healthy jobs may run
+   * for over a minute, to exceed the time for which one quarantined job can block the next.
    */
   #addPoisonJob(machine: number): void {
     this.#poisonJobsLeft--
@@ -167,7 +167,7 @@ class DurableStepGenerator {
     }
   }
 
-  /** Terminates all processes, so that scheduled times are missed. */
+  /** Terminates all processes, so that scheduled occurrences are missed. */
   #addOutage(first: number): void {
     const machines = Array.from({ length: this.#world.machines }, (_, machine) => machine)
     for (const machine of machines)

@@ -7,7 +7,10 @@ import type { Check } from './rules.js'
 const burstMs = 100
 /** A job is quarantined once this many workers have died while running it. */
 const maxWorkerLosses = 2
-/** The longest time that a running quarantined job can prevent the next quarantined job from starting. */
+/**
+ * Quarantined jobs (those suspected of crashing workers) run one at a time. This is the longest time that one of them
+ * can block the next.
+ */
 const maxQuarantineBlockMs = 60_000
 
 export class JobModel {
@@ -48,8 +51,8 @@ export class JobModel {
   }
 
   /**
-   * Whether a retried `enqueue` may have created a second job, because the first job with the same idempotency key had
-   * already been removed.
+   * Whether retrying `enqueue` may have created a duplicate job. This can happen despite the idempotency key if the
+   * original job had already been removed.
    */
   #mayBeDuplicated({ command, from, to, by }: CommandCall<JobStep>): boolean {
     const isLate = to - from >= this.#world.keepMs || this.#history.hadFault(['jump'], from, to)
@@ -65,7 +68,7 @@ export class JobModel {
     const history = this.#history
     if (response === undefined || this.#mayBeDuplicated(enqueue)) return
     const seen = history.outcomes.filter((each) => each.job === job)
-    // The outcome may already have been removed by the time `enqueue` returns the job's token.
+    // The job's outcome may already have been removed by the time `enqueue` returns the job ID.
     const mayBeMissed = enqueue.to - from >= this.#world.keepMs || this.#mayBeAffectedByClockJump(enqueue)
     if (!mayBeMissed) this.#check('stored', seen.length > 0, history.endedAt, () => `job ${job} has no outcome`)
     const changes = this.#getCallsForJob(job, 'retry', 'discard', 'cancel')
@@ -128,8 +131,8 @@ export class JobModel {
     // Skip the remaining checks if there is latency or one of these faults, because a crash could then use up an
     // attempt before the handler starts.
     if (this.#world.latencyMs[1] > 0 || history.hadFault(['stall', 'fail', 'away'], from, Infinity)) return
-    // A job that kills its process also uses up an attempt for the unstarted jobs in the same batch. This stops once
-    // those jobs are quarantined.
+    // When a job kills its process, the other jobs in the same batch lose an attempt too, even if they haven't started.
+    // They stop losing attempts once they are quarantined.
     const kills = history.processes.filter(({ killedByJob, to }) => killedByJob !== undefined && to >= from).length
     const unstarted = Math.min(kills, maxWorkerLosses * (retries + 1))
     runs.forEach(({ count, from: at }, earlier) => {
@@ -183,7 +186,7 @@ export class JobModel {
     for (const first of after) {
       const enqueue = this.#enqueues.get(first) as CommandCall<JobStep>
       const seen = history.outcomes.filter((each) => each.job === first)
-      // If the queue no longer knows a dependency's token, it treats that dependency as finished.
+      // A dependency is treated as finished once the queue has removed it, so skip the check if that may have happened.
       const endedAt = seen.length === 0 ? enqueue.from : Math.max(enqueue.from, (seen[0]?.at ?? 0) - 500)
       const storedAt = Math.min(to, run.from)
       if (storedAt >= endedAt + this.#world.keepMs - this.#maxStartDelayMs) continue
@@ -259,14 +262,15 @@ export function checkRetries(runs: readonly Execution[], check: Check): void {
 }
 
 /**
- * Returns each call that changed a setting (a pause or a rate limit) and got a response, with the time until which that
- * setting was definitely in effect.
+ * Returns the successful calls that changed a setting (a pause or a rate limit). Each is paired with `until`, the
+ * earliest time at which another call may have changed the setting again.
  */
 function settingsInEffect<C extends CommandCall>(calls: readonly C[], settingOf: (command: C['command']) => unknown) {
   return calls
     .filter(({ response }) => response !== undefined)
     .map((call) => {
-      // A call that got no response because its process was killed can take effect up until the kill.
+      // Include calls that got no response because their process was killed, because they can take effect at any time
+      // before the kill.
       const others = calls.filter(
         (other) => settingOf(other.command) !== settingOf(call.command) && Math.min(other.to, other.by.to) >= call.from,
       )

@@ -65,8 +65,8 @@ class DurableOperator {
     queue.setFaults({ latencyMs: world.latencyMs })
     this.#programs = sim.peers.slice(0, -1).map((peer, machine) => new DurableProgram(this.#context, machine, peer))
     queue.of(observer).setFaults({})
-    // Remove the engine's `records` capability so that this peer runs no schedules. Scheduled times are then missed
-    // while all test processes are down.
+    // Remove the engine's `records` capability so that this peer doesn't run schedules. That way, scheduled occurrences
+    // are missed while all the other processes are down.
     Object.assign(queue.of(observer).engine, { records: undefined })
     this.#outcomeReader = new Dispatcher(observer, { queue })
     observer.every(pollIntervalMs, () => tokens.forEach((token, job) => this.#pollOutcome(job, token)))
@@ -107,8 +107,8 @@ class DurableOperator {
     if (!program.isRunning) return
     switch (step.op) {
       case 'crash':
-        // Let pending promises settle first, so that a kill only falls between a queue operation and its response if
-        // the queue has latency.
+        // Let pending promises settle first. Otherwise, the process could be killed between a queue operation and its
+        // response even if the queue has no latency.
         await this.#activeFaults.wait(0)
         program.recordExit(true)
         return this.#sim.crash(machine)

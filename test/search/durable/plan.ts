@@ -55,7 +55,7 @@ export interface ScheduleStep {
   readonly takesMs: number
 }
 
-/** An operation that a test program performs. */
+/** An operation that a simulated application process performs. */
 export type Command =
   | JobStep
   | ScheduleStep

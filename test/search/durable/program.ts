@@ -15,7 +15,7 @@ export interface DurableContext {
   readonly world: World
   readonly queue: MemoryQueue
   readonly history: DurableHistory
-  /** The tokens of the jobs whose `enqueue` has resolved, by job number. */
+  /** The ID (token) of each job whose `enqueue` call has resolved, by the job's number in the plan. */
   readonly tokens: Map<number, string>
   now(): number
   onEnqueued(job: number, token: string): void
@@ -68,7 +68,7 @@ export class DurableProgram {
   run(command: Command): void {
     const { history, tokens } = this.#context
     if (command.op !== 'enqueue' && 'job' in command && !tokens.has(command.job)) return
-    // Record only the dependencies that have a token, because only those are passed to `enqueue`.
+    // Record only the dependencies that already have a job ID, because only those are passed to `enqueue`.
     const given = command.op === 'enqueue' ? { ...command, after: command.after.filter((n) => tokens.has(n)) } : command
     const call: CommandCall = { command: given, by: this.life, from: this.#context.now(), to: Infinity }
     history.calls.push(call)

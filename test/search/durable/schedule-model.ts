@@ -5,7 +5,7 @@ import { faultFreeMs } from './operator.js'
 import type { ScheduleStep } from './plan.js'
 import type { Check } from './rules.js'
 
-/** A scheduled time is treated as missed if no peer runs within this many milliseconds after it. */
+/** A scheduled occurrence is treated as missed if no peer is running within this many milliseconds after it is due. */
 const missedAfterMs = 10_000
 /** The scheduler rounds to whole milliseconds. */
 const roundingToleranceMs = 2
@@ -43,8 +43,8 @@ function checkTimes(
   const { id, everyMs, missed, overlap } = command
   const { endedAt } = history
   const hasJumped = history.hadFault(['jump'], 0, Infinity)
-  // With `missed: 'all'`, a forward clock jump enqueues the jobs for all times up to the skewed time early, so the
-  // checks below don't apply.
+  // With `missed: 'all'`, a forward clock jump enqueues all the skipped occurrences early, so the checks below don't
+  // apply.
   if (hasJumped && missed === 'all') return
   const isStillFiring = [...byTime.keys()].some((time) => time > endedAt - faultFreeMs && time <= endedAt)
   check('times', isStillFiring, endedAt, () => `${id} gave no job in the last ${faultFreeMs} ms`)
@@ -55,15 +55,15 @@ function checkTimes(
       `${id} gave ${hasJob ? 'a' : 'no'} job for ${new Date(time).toISOString()}, with missed: ${missed}`
     const isMissed = !wasAnyProcessUp(history, time, time + missedAfterMs + roundingToleranceMs)
     if (isMissed && (missed !== 'all' || overlap === 'skip')) {
-      // If a peer starts before the next scheduled time, `time` is the most recent missed time, so it may still get a
-      // job.
+      // The most recent missed occurrence may still be enqueued. That applies to `time` if a peer starts before the
+      // next occurrence is due.
       const mayBeLast = missed !== 'none' && wasAnyProcessUp(history, time, time + everyMs)
       check('missed', mayBeLast || !hasJob, time, message)
     }
     if (overlap === 'skip') continue
     const decidedAt = getSchedulingDeadline(history, to, time)
-    // A peer that starts too late for `time` treats it as missed, and may skip it before a running peer that is slowed
-    // by a fault enqueues the job.
+    // A peer that starts long after `time` treats that occurrence as missed. It may then skip the occurrence before
+    // another peer, delayed by a fault, can enqueue its job.
     const isInTime = !history.processes.some(
       ({ from }) => from > time + missedAfterMs - roundingToleranceMs && from <= decidedAt,
     )
@@ -78,8 +78,7 @@ function wasAnyProcessUp({ processes }: DurableHistory, from: number, to: number
 }
 
 /**
- * Returns the deadline by which some process must have either enqueued or skipped the job for `time`, allowing for that
- * process's faults.
+ * Returns the deadline for either enqueuing or skipping the occurrence at `time`, allowing for delays caused by faults.
  */
 function getSchedulingDeadline({ processes, faults }: DurableHistory, definedAt: number, time: number): number {
   return Math.min(

@@ -13,8 +13,8 @@ export const leaseFaults = ['stall', 'away', 'fail', 'slow', 'late'] as const
 /** The number of machines that act as seed peers in a simulation. */
 const seedPeerCount = 3
 /**
- * The host stops waiting for (abandons) a method that keeps running this long after it was aborted, or for this long
- * while its entity needs to move.
+ * The host abandons (stops waiting for) a method after this time. The time starts when the method is aborted, but also
+ * applies to a method that is preventing its entity from moving to another host.
  */
 const abandonAfterMs = 30_000
 
@@ -49,17 +49,17 @@ export class GuaranteeExceptions {
   }
 
   /**
-   * The time from which each key must have a single owner and lose no state. This is normally 0, but a run that has
-   * faults and no queue only guarantees it after the cluster has recovered.
+   * The time from which the entity guarantees apply: each key has a single owner and loses no state. This is normally
+   * 0. In a run that has faults but no queue, it is the time at which the cluster has recovered.
    */
   get guaranteesApplyFrom(): number {
     return this.world.hasQueue || this.isGraceful ? 0 : this.history.healedAt
   }
 
   /**
-   * Returns the earliest time at which another peer may have taken over this instance's entity, or `at` if none can
-   * have. Peers can take over from a running owner if its port refuses connections, because they assume that it has
-   * died.
+   * Returns the earliest time at which another peer may have taken over this instance's entity, or `at` if no takeover
+   * was possible. A takeover can happen while the owner is still running if its port refuses connections, because other
+   * peers then assume that it has died.
    */
   earliestTakeoverAt({ by }: Instance, at: number): number {
     const { leaseMS, waitForLease } = this.world
@@ -68,7 +68,8 @@ export class GuaranteeExceptions {
   }
 
   /**
-   * Returns how stale a read from this instance at time `at` may be, as the earliest time whose state it may return.
+   * Returns the staleness bound for a read from this instance at time `at`. The read may return the entity's state from
+   * any moment since the returned time.
    */
   oldestReadableTime(instance: Instance, at: number): number {
     return Math.min(at, Math.max(this.earliestTakeoverAt(instance, at), this.successorOpenedAt(instance)))
@@ -92,9 +93,9 @@ export class GuaranteeExceptions {
   }
 
   /**
-   * Whether this call's event may come from an owner that was already replaced because its port refused connections. As
-   * a known issue, such an owner still sends events that don't require a write, so a listener may receive one before it
-   * is told that it missed events.
+   * Whether this call's event may have been sent by a stale owner, which was replaced because its port refused
+   * connections. It is a known issue that a stale owner keeps sending events that don't require a write. A listener may
+   * receive such an event before it is notified that it missed others.
    */
   isEventFromStaleOwner(call: EntityCall | undefined): boolean {
     const run = call?.runs[0]

@@ -56,8 +56,8 @@ function checkOutcome(allowances: GuaranteeExceptions, call: EntityCall, check: 
 }
 
 /**
- * Whether a call's failure is acceptable in a run with only graceful joins and shutdowns. It is if the call would have
- * failed even without a handoff, or if it overlapped a method that is too slow for a handoff to wait for.
+ * Whether a call was allowed to fail in a run that has only graceful joins and shutdowns. A failure is allowed if it
+ * would have happened even without a handoff, or if the call overlapped a method that runs longer than a handoff waits.
  */
 function wouldFailAnyway({ world, history }: GuaranteeExceptions, { step, by, from, to, error }: EntityCall): boolean {
   if (by.leavesAt < to || step.abortMs !== undefined || step.timeout < 10_000 || step.surge !== undefined) return true
@@ -95,8 +95,8 @@ function toOperation(allowances: GuaranteeExceptions, call: EntityCall): Operati
 }
 
 /**
- * Moves a read's start time back to when its owner may have been replaced, because an owner whose port refuses
- * connections may return stale state.
+ * Relaxes the linearizability check for a read by moving its start time back to when the entity's owner may have been
+ * replaced. This is needed because an owner whose port refuses connections may return stale state.
  */
 function allowStaleRead(allowances: GuaranteeExceptions, operation: Operation): Operation {
   const run = allowances.history.calls[operation.id - 1]?.runs[0]

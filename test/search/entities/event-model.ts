@@ -19,8 +19,8 @@ function checkOrder(allowances: GuaranteeExceptions, { key, heard }: Listener, n
   const known = new Set<number>()
   let last: EntityCall | undefined
   /**
-   * The state that the call behind the next event must have read, or undefined after the listener was told that it
-   * missed events.
+   * The state that the next event's call must have read. It is undefined after the listener has been notified of missed
+   * events.
    */
   let expected: number | undefined
   for (const { at, id } of heard) {
@@ -43,8 +43,8 @@ function checkOrder(allowances: GuaranteeExceptions, { key, heard }: Listener, n
     }
     known.add(id)
     last = call
-    // An event from a replaced owner is tolerated, but doesn't change `expected`, because the listener must still be
-    // told about the gap.
+    // Tolerate an event from a stale owner, but leave `expected` unchanged, because the listener must still be notified
+    // of the missed events.
     if (!isExcused) expected = call && valueAfter(call)
   }
 }

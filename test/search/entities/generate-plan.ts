@@ -106,7 +106,7 @@ class EntityStepGenerator {
       else this.#addStep(this.#randomMachine(), { op: 'start' })
       this.#addWait(this.#oneOf(0, 0, 1, 10, 40, 200, 1_000, 3_000))
     }
-    // End with a handoff that no call follows, so that an entity only reopens if it used `keepOpen`.
+    // End with a handoff and make no more calls after it, so that only the entities that used `keepOpen` reopen.
     if (this.#features.includes('keep')) {
       this.#addWait(20_000)
       this.#addStep(
@@ -118,8 +118,8 @@ class EntityStepGenerator {
   }
 
   /**
-   * Generates rounds in which an owner loses its lease while all processes call its keys, because random faults rarely
-   * produce two simultaneous owners.
+   * Generates steps in which an entity's owner loses its lease while all processes are calling its keys. Random faults
+   * alone rarely produce two simultaneous owners.
    */
   generateOwnershipConflicts(count: number): Step[] {
     const { leaseMS, waitForLease } = this.#world
@@ -134,7 +134,7 @@ class EntityStepGenerator {
       const op = this.#oneOf<'refuse' | 'stall' | 'cut'>('refuse', 'refuse', 'stall', 'cut')
       const ms = op !== 'refuse' || waitForLease ? leaseMS + 4_000 : this.#oneOf(300, 1_500)
       const fault = op === 'refuse' ? { op, ms, isMutual: true } : { op, ms }
-      // Sometimes start the fault before the load. The identical step that is added below then has no effect.
+      // Sometimes start the fault before the load. In that case, adding the same fault again below has no effect.
       if (op === 'refuse' && randomChance(this.#random, 0.5)) this.#addStep(machine, fault)
       for (const caller of this.#allMachines()) this.#addLoad(caller, op === 'refuse' ? 1_200 : ms + 300, 40)
       this.#addWait(this.#random.below(100))
@@ -145,8 +145,8 @@ class EntityStepGenerator {
         this.#addStep(machine, { op: 'away', ms })
       }
       this.#addWait(ms + this.#oneOf(500, 3_000))
-      // Restart the hosts, because a host stops assuming that a refused connection means a dead peer once that
-      // assumption has proved wrong.
+      // Restart the hosts to reset their failure detection. A host assumes that a refused connection means a dead peer,
+      // but stops doing so once that assumption has proved wrong.
       if (op === 'refuse') this.#addGracefulRestarts(this.#allMachines())
     }
     return this.#steps
@@ -177,8 +177,8 @@ class EntityStepGenerator {
   }
 
   #addLoad(machine: number, ms: number, calls = this.#oneOf(10, 30, 60)): void {
-    // Sometimes use only reads. A write closes an instance whose owner has been replaced, so only a read-only load
-    // keeps a stale instance open.
+    // Sometimes generate only reads, to keep a stale entity instance open. A write would close the instance if another
+    // peer has taken over the entity.
     const methods = this.#oneOf(this.#methods, this.#methods, ['read' as const])
     const everyMs = Math.max(2, ms / calls)
     this.#addStep(machine, { op: 'load', ms, everyMs, methods, takesMs: this.#oneOf(0, 0, 5, 30) })

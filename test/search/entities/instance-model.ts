@@ -33,7 +33,7 @@ function checkOwnerChange(
   const at = Math.max(next.from, guaranteesApplyFrom)
   const text = (old: Instance) => (): string =>
     `k${next.key} opens on ${next.by.machine} (token ${next.token}) after ${old.by.machine} (token ${old.token})`
-  // An owner that has already been replaced may open its instance after the new owner did.
+  // A stale owner may open its instance even after the peer that replaced it has opened one.
   const isReplaced = allowances.earliestTakeoverAt(next, at) < at
   for (const old of earlier) {
     if (old.to > at)
@@ -52,7 +52,7 @@ function checkOwnerChange(
       (index >= world.machines && each.from > since && each.from < at) || (each.leavesAt < at && each.to > since),
   )
   const faults = history.faultsBetween([...leaseFaults, 'refuse'], since, at)
-  // A key without an owner opens on the caller's side of a partition, and moves when the partition heals.
+  // During a partition, an entity that has no owner yet opens on the caller's side, and moves when the partition heals.
   const isFirstOwner = earlier.every(({ by, token }) => by === old.by && token === old.token)
   const firstAt = earlier[0]?.from ?? at
   const isHealed =

@@ -19,8 +19,8 @@ export interface Operation {
 }
 
 /**
- * Describes why a history isn't linearizable. It has the register's value at the end of the longest valid ordering, and
- * the earliest-ending operation that couldn't be added to that ordering.
+ * Describes why a history isn't linearizable. `value` is the register's value after the longest valid ordering.
+ * `operation` is the earliest-ending operation that couldn't be appended to that ordering.
  */
 export interface LinearizationFailure {
   readonly value: number
@@ -28,8 +28,8 @@ export interface LinearizationFailure {
 }
 
 /**
- * The start of a candidate ordering. `value` is the register's value after it, `now` is the earliest time that it can
- * end, and `rest` lists the remaining operations, sorted by `to`.
+ * A prefix of a candidate ordering of the operations. `value` is the register's value after the prefix, and `now` is
+ * the earliest time at which the prefix can end. `rest` lists the remaining operations, sorted by `to`.
  */
 interface PartialOrdering {
   readonly value: number

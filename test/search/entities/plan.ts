@@ -7,7 +7,7 @@ import type { StopStep } from '../shutdown.js'
 export interface World {
   readonly seed: number
   readonly machines: number
-  /** The number of machines, starting from the first, that host entities. The others only make calls. */
+  /** The number of machines that host entities. These are the first machines, and the others only make calls. */
   readonly hosts: number
   readonly keys: number
   readonly hasQueue: boolean
@@ -49,9 +49,12 @@ export interface CallStep {
 }
 
 /**
- * Overloads one key with a steady stream of writes, and occasionally writes to the next key, until about three timeouts
- * after `ms`. For the first `ms`, writes to the overloaded key take `slowMs`. After that, they take `takesMs` until one
- * is stored, and then no time at all, like a cache that has warmed up.
+ * Overloads one key with a steady stream of writes, and occasionally writes to the next key too. The load lasts for
+ * `ms` plus about three timeouts. The duration of a write to the overloaded key depends on the phase:
+ *
+ * - For the first `ms`, each write takes `slowMs`.
+ * - After that, each write takes `takesMs`, until one of them has been stored.
+ * - From then on, writes are instant, as if a cache had warmed up.
  */
 export interface OverloadStep {
   readonly op: 'surge'
@@ -112,8 +115,8 @@ export interface Plan {
 }
 
 /**
- * Returns how long a key's calls may keep failing after the cause of an overload ends. Load shedding starts after eight
- * late calls.
+ * Returns how long calls to a key may keep failing after the cause of an overload is removed. This allows for eight
+ * late calls, which is when load shedding starts.
  */
 export function recoveryTimeMs({ timeout, takesMs }: Pick<CallStep, 'timeout' | 'takesMs'>): number {
   return 2 * timeout + 8 * takesMs

@@ -155,7 +155,7 @@ export class EntityProgram {
     }
   }
 
-  /** Returns how long a method should take, given that the current state was written by call `last`. */
+  /** Returns how long a method should take. `last` is the ID of the call that wrote the entity's current state. */
   #methodDurationMs({ key, takesMs, surge }: CallStep, last: number): number {
     const { history, now } = this.#context
     if (surge?.key !== key) return takesMs

@@ -4,7 +4,8 @@ import type { RuleChecker } from './rules.js'
 import { getOrCreate, type SubModel, type ProcessState, type RunGroundTruth } from './truth.js'
 
 /**
- * Catching up may take this many times the ideal transfer time, plus `agreementMs`. The search's README explains why.
+ * Catching up may take this many times the ideal transfer time, plus `convergenceTimeoutMs`. `test/search/README.md`
+ * explains why.
  */
 const transferTimeFactor = 6
 /** An event with a shorter lifetime can expire without being reported as missed. */
@@ -22,7 +23,10 @@ interface Gap {
   readonly bytes: number
 }
 
-/** When the writes ended, and how long the slowest link needs to transfer the data that was missing then. */
+/**
+ * The start of the catch-up phase. `at` is when the writes ended, and `neededMs` is how long the slowest link needs to
+ * transfer the backlog.
+ */
 interface CatchUpStart {
   readonly at: number
   readonly neededMs: number
@@ -33,13 +37,13 @@ export class CatchUpModel implements SubModel {
   readonly #truth: RunGroundTruth
   readonly #check: RuleChecker
   /**
-   * The latest write to each key in this round. An entry is undefined, and isn't checked, if the write isn't a
-   * permanent value or the key has several writers.
+   * The latest write to each key since the last `settle` step. The entry is undefined, and isn't checked, if the key
+   * was deleted, has a TTL or has several writers.
    */
   readonly #latestWrites = new Map<string, Write | undefined>()
   /**
-   * The events that each sender published in this round. For each receiver, `#received` has the IDs of the events that
-   * it got, and how many it reported as missed from each sender.
+   * `#published` has each sender's events since the last `settle` step. `#received` has, for each receiver, the IDs of
+   * the events that arrived and the number of missed events per sender.
    */
   readonly #published = new Map<ProcessState, FactOf<'said'>[]>()
   readonly #received = new Map<ProcessState, { readonly ids: Set<number>; readonly missed: Map<string, number> }>()
@@ -124,7 +128,7 @@ export class CatchUpModel implements SubModel {
     return truth.hasExactTiming && truth.reach.hasHealedBy(since) && truth.running().every(isSupported)
   }
 
-  /** Returns how many bytes each reader is missing from each peer that wrote in this round. */
+  /** Returns how many bytes each reader is missing from each peer that has written since the last `settle` step. */
   #findGaps(): Gap[] {
     const writes = [...this.#latestWrites.values()].filter((write) => write !== undefined)
     return [...this.#views.keys()].flatMap((writer) => {

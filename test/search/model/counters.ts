@@ -4,7 +4,7 @@ import { isWriterIdEvent } from '../writer-ids.js'
 import type { RuleChecker, Rule } from './rules.js'
 import { getOrCreate, type SubModel, type ProcessState, type RunGroundTruth } from './truth.js'
 
-/** Floating-point sums depend on the order of addition. */
+/** The tolerance for comparing totals, because floating-point sums depend on the order of addition. */
 const roundingTolerance = 1e-6
 
 /** The lowest and highest possible values of a number. */
@@ -15,11 +15,17 @@ interface Range {
 
 interface Share {
   sum: number
-  /** The range of values that the cluster may have for this share, because its last increments may have been lost. */
+  /**
+   * The range of values that the cluster may have for this share. The exact value is unknown if the last increments may
+   * have been lost.
+   */
   readonly held: Range
   /** The range of all values that the share has ever had. */
   readonly ever: Range
-  /** The writer IDs that the process incremented the counter under. Empty for an earlier release. */
+  /**
+   * The writer IDs (the keys of counter shares) that this process has used for increments. Empty if it runs an earlier
+   * release.
+   */
   readonly ids: Set<string>
 }
 
@@ -39,7 +45,8 @@ export class CounterModel implements SubModel {
   onFact(fact: Fact, process: ProcessState): void {
     if (isWriterIdEvent(fact)) this.#writerIds.record(fact, process.label)
     if (fact.is === 'id:used') this.#shares.get(process)?.ids.add(fact.id)
-    // A real process can be killed before it reports that it released an ID.
+    // Stop tracking a killed process's writer IDs, because a real process can die before it reports that it released
+    // one.
     if (fact.is === 'killed' && !this.#truth.hasExactTiming) this.#writerIds.forget(process.label)
     if (fact.is === 'added') {
       const share = getOrCreate(this.#shares, process, () => ({
@@ -80,8 +87,8 @@ export class CounterModel implements SubModel {
   }
 
   /**
-   * Whether each of these writer IDs is held by a running process. The process that holds an ID has every increment
-   * made under it, regardless of any faults during the handoff.
+   * Whether each of these writer IDs currently belongs to a running process. That process has every increment that was
+   * made with the ID, regardless of any faults during the handoff.
    */
   #haveRunningHolders(ids: ReadonlySet<string>): boolean {
     const running = new Set<string | undefined>(this.#truth.running().map(({ label }) => label))

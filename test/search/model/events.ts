@@ -27,7 +27,7 @@ export class EventModel implements SubModel {
   readonly #truth: RunGroundTruth
   readonly #check: RuleChecker
   readonly #published = new Map<number, PublishedEvent>()
-  /** This round's events, and earlier ones that haven't expired. */
+  /** The events published since the last `settle` step, plus any earlier events that haven't expired. */
   #activeEvents: PublishedEvent[] = []
   readonly #eventBytesBySender = new Map<ProcessState, number>()
   readonly #received = new Map<ProcessState, Map<string, ReceivedEvents>>()
@@ -63,8 +63,8 @@ export class EventModel implements SubModel {
     this.#check('eventOrder', id >= heard.lastId || !isSameSender, () => `${seen} after ${heard.lastId}`)
     this.#check('eventEnds', !hasExpiredEverywhere(truth, said), () => `${seen}, which ended at ${said.expiresAt}`)
     if (said.at < truth.settledAt && !truth.startedBeforeRound(receiver)) {
-      // A peer that only gets the sender's log after joining treats it like a log from across a partition, so it may
-      // receive events that have `newcomers: false`.
+      // Events with `newcomers: false` can still reach a peer that gets the sender's log only after it has joined. The
+      // peer handles that log as it would after a partition heals.
       const isFullySynced = receiver.joinedAt === Infinity || truth.holders.isFullySynced(receiver)
       const isDue =
         truth.isFaultFree || (isFullySynced && !receiver.isPastRelease && !truth.mayBeForgotten(said.sender))
@@ -119,13 +119,15 @@ export class EventModel implements SubModel {
     if (receiver.omissions.own.size > 0 && receiver.maySkipEntry(sender, '', said.bytes)) return false
     const areMembers = truth.startedBeforeRound(sender) && truth.startedBeforeRound(receiver) && at >= truth.settledAt
     const lasts = said.expiresAt - at >= minReliableLifetimeMs * truth.slowness
-    // Missed events can only be reported while the sender's log still exists.
+    // If the sender has exited, its events must stay well below `maxEventBytes`, because evicted events can only be
+    // reported as missed while the sender's log still exists.
     const isWellBelowLimit = (this.#eventBytesBySender.get(sender) ?? 0) < this.#lowestEventLimit() / 2
     const isInReach =
       truth.isFaultFree ||
       (truth.reach.wasUnaffected(sender, truth.settledAt) && truth.reach.wasUnaffected(receiver, truth.settledAt))
     if (isInReach && areMembers && lasts && (sender.isRunning || isWellBelowLimit)) return true
-    // A joining peer isn't notified of events that were dropped before it joined.
+    // A joining peer is only guaranteed to receive events that can't have expired or been evicted, because it isn't
+    // notified of events that were dropped before it joined.
     if (sender.isRunning && said.newcomers && isLiveEverywhere(truth, said) && isWellBelowLimit) return true
     if (areMembers && lasts) this.#check.excuse('eventArrives')
     return false

@@ -14,8 +14,8 @@ const deletionBytes = 500
  */
 const signatureOverheadBytes = 250
 /**
- * The space to allow for a shared entry's header. A key or value may be rejected if it comes this close to the size
- * limit.
+ * The number of bytes to allow for a shared entry's header. A write may be rejected if it is within this many bytes of
+ * the size limit.
  */
 const sharedEntryHeaderBytes = 310
 
@@ -39,7 +39,8 @@ export class LimitsAndErrorsModel implements SubModel {
   /** The total size of everything that was ever written to maps. */
   #sharedBytes = 0
   /**
-   * The stopped peers whose machines have gone down. `#failedPeers` has the peers that another peer reported as failed.
+   * `#peersOnDownHosts` contains the stopped peers whose machines have gone down. `#failedPeers` contains the peers
+   * that another peer reported as failed.
    */
   readonly #peersOnDownHosts = new Set<string>()
   readonly #failedPeers = new Set<string>()
@@ -142,8 +143,8 @@ export class LimitsAndErrorsModel implements SubModel {
   }
 
   /**
-   * Whether a lowered `highWaterMarkBytes` makes the send window so small that flushing the peer's data takes over a
-   * third of the `stop()` timeout.
+   * Whether the peer may be too slow to flush its data at shutdown, meaning that it needs over a third of the `stop()`
+   * timeout. This happens if a lowered `highWaterMarkBytes` threshold makes the send window very small.
    */
   #isTooSlowToFlush({ bytes, eventBytes }: ProcessUsage): boolean {
     const {
@@ -172,7 +173,7 @@ function isAtLimit(
   sharedBytes?: number,
 ): boolean {
   const { op, bytes, keyBytes } = rejection
-  // Allow half of the limit for the peer's internal data.
+  // Treat a limit as reached once it is half used, because the peer's internal data counts toward it too.
   const limit = op === 'say' ? limits.maxEventBytes : limits.maxStateBytes
   const isSharedFull = op !== 'delete' && 2 * ((sharedBytes ?? Infinity) + bytes) > (limits.maxSharedBytes ?? Infinity)
   const isOwnFull = 2 * ((op === 'say' ? usage.eventBytes : usage.bytes) + bytes) > limit

@@ -15,33 +15,33 @@ interface HoldersContext {
 }
 
 /**
- * Tracks which processes are required to have the settled data, meaning the data that the cluster had when it last
- * converged.
+ * Tracks which processes are required to have the data that the cluster had when it last converged.
  *
- * - An **insider** has all of that data, because it was running at the time or joined in a way that guarantees a full
- *   copy.
- * - An **outsider** joined in another way, for example as a founder. It may be missing data, yet still act as a donor.
- * - An **heir** is a process that a stopping peer was required to hand off its writes and shared data to.
- * - A **holder** has the shared data, because it is an insider or the heir of a holder.
+ * - A **fully synced** process has all of that data, because it was running at the time or joined in a way that
+ *   guarantees a full copy.
+ * - An **unsynced** process joined in another way, for example as a founder. It may be missing data, yet still act as a
+ *   donor.
+ * - A **handoff recipient** must receive a stopping peer's writes and shared data.
+ * - A process has the shared data if it is fully synced, or if it received a handoff from a process that had that data.
  */
 export class DataHolders {
-  /** Whether there was a moment in this round when no process was guaranteed to have the shared data. */
+  /** Whether, at some point since the last `settle` step, no process was guaranteed to have the shared data. */
   mayHaveLostSharedData = false
   readonly #context: HoldersContext
   /**
-   * The processes that are required to have all the settled data (insiders), each with the time from which that
-   * applies.
+   * The processes that must have all the data from the last time that the cluster converged. Each maps to the time at
+   * which it became fully synced.
    */
   readonly #syncedProcesses = new Map<ProcessState, number>()
   /**
-   * The processes that joined without being guaranteed all the data (outsiders), each with the time that it exited, or
-   * Infinity if it hasn't.
+   * The processes that joined without being guaranteed all the data. Each maps to its exit time, or to Infinity if it
+   * is still running.
    */
   readonly #unsyncedProcesses = new Map<ProcessState, number>()
   readonly #processesWithSharedData = new Set<ProcessState>()
   /**
-   * Maps each process that stopped in this round to the processes that it was required to hand off its writes and
-   * shared data to.
+   * The recipients of each stopped process's handoff, which must have received its writes and shared data. Only covers
+   * shutdowns since the last `settle` step.
    */
   readonly #handoffRecipients = new Map<ProcessState, readonly ProcessState[]>()
 
@@ -53,14 +53,14 @@ export class DataHolders {
     return this.#syncedProcesses.has(process)
   }
 
-  /** Whether a process that may be missing data (an outsider) has been running at any time since `process` started. */
+  /** Whether another process that may be missing data has been running at any time since `process` started. */
   mayHaveMetUnsyncedPeer(process: ProcessState): boolean {
     return [...this.#unsyncedProcesses].some(([other, until]) => other !== process && until >= process.startedAt)
   }
 
   /**
-   * Whether `process`, given this result from `joined()`, is required to have all the data that the cluster had when it
-   * last converged.
+   * Whether `process` must have all the data from the last time that the cluster converged, given the result of its
+   * `joined()` call.
    */
   mustHaveData(process: ProcessState, { isComplete, isFounder }: FactOf<'joined'>): boolean {
     const run = this.#context
@@ -72,8 +72,8 @@ export class DataHolders {
   }
 
   /**
-   * Finds a running process that has all the data, and that `process` should have synced from. It must have been
-   * reachable since `process` started, and must either be one of its seeds or have `process` as a seed.
+   * Finds a running, fully synced process that should have been a donor for `process`. The two must have been connected
+   * ever since `process` started, and one of them must be a seed of the other.
    */
   findReachableDonor(process: ProcessState): ProcessState | undefined {
     const { reach, processes, hasExactTiming, probesUnresponsiveSeeds } = this.#context
@@ -101,8 +101,8 @@ export class DataHolders {
   }
 
   /**
-   * Whether the shared entries that `process` wrote in this round are guaranteed to survive, because it is still
-   * running or has handed them off.
+   * Whether the shared entries that `process` wrote since the last `settle` step are guaranteed to survive. They are if
+   * the process is still running or has handed them off.
    */
   mustRetainEntriesOf(process: ProcessState): boolean {
     return (
@@ -134,8 +134,8 @@ export class DataHolders {
   }
 
   /**
-   * Returns the processes that a stopping peer hands off to: the live peers that it knows or, if there are none, its
-   * seeds.
+   * Returns the recipients of a stopping peer's handoff. These are the live peers that it knows, or its seeds if it
+   * knows none.
    */
   #findHandoffRecipients(leaver: ProcessState): ProcessState[] {
     const run = this.#context

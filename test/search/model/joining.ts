@@ -12,13 +12,15 @@ const maxJoinWithFaultsMs = 16_000
  */
 const founderGraceMs = 1_500
 const seedTimeoutMs = 5_000
-/** How much longer a founder waits for peers to connect to it if its seed is a hostname. */
+/**
+ * The additional time that a peer waits for inbound connections before it founds a cluster, if its seed is a hostname.
+ */
 const dnsGraceMs = 3_800
 /** Time limit for `stop()` on the last remaining peer. */
 const maxLastPeerStopMs = 1_100
 /**
- * How long a peer remembers that its seeds rejected it. During this time it can't finish joining, and peers that join
- * through it wait instead of founding a cluster.
+ * How long a peer remembers that its seeds rejected it. During this time the peer can't finish joining, and any peers
+ * that use it as a seed keep waiting instead of founding a cluster.
  */
 const rejectionMemoryMs = 30_000
 
@@ -28,21 +30,24 @@ interface Write {
 }
 
 /**
- * Checks the results of `joined()`, and of `stop()` on a lone peer. `holders.ts` tracks which data a joined peer must
- * have.
+ * Checks the results of `joined()`, and the behavior of `stop()` when no other peer is running. `holders.ts` tracks
+ * which data a peer must have once it has joined.
  */
 export class JoinModel implements SubModel {
   readonly #truth: RunGroundTruth
   readonly #check: RuleChecker
-  /** The processes that have written anything. `#setters` has those that have set a value since they last started. */
+  /**
+   * `#writers` contains the processes that have ever written anything. `#setters` contains the processes that have set
+   * a value since they last started.
+   */
   readonly #writers = new Set<ProcessState>()
   readonly #setters = new Set<ProcessState>()
   readonly #warnedAtStop = new Set<ProcessState>()
   /** When a seed last rejected each process. */
   readonly #rejectedAt = new Map<ProcessState, number>()
   /**
-   * The size of each value and event, and when it was replaced or expires. Only recorded if `highWaterMarkBytes` is
-   * lowered.
+   * The size of each value and event, and the time at which it stops being current. These are only recorded if the plan
+   * lowers the `highWaterMarkBytes` threshold.
    */
   readonly #writes: Write[] = []
   /** Each process's latest write to each key. */
@@ -89,9 +94,9 @@ export class JoinModel implements SubModel {
   }
 
   /**
-   * Returns the extra time that a join may take if `highWaterMarkBytes` is lowered, which also shrinks the simulated
-   * kernel's buffers. A link then delivers one bufferful per one-way latency, which limits how fast a process can copy
-   * the data that was current during its join.
+   * Returns the extra time that a join may take if the plan lowers `highWaterMarkBytes`. That threshold also shrinks
+   * the simulated socket buffers, which limits throughput to one full buffer per one-way latency. The joining process
+   * has to copy all the data that was current during its join at that rate.
    */
   #extraTransferMs({ startedAt }: ProcessState): number {
     const { thresholds, latencyMs } = this.#truth.world
@@ -100,12 +105,13 @@ export class JoinModel implements SubModel {
   }
 
   /**
-   * Whether a process may be waiting for a seed, directly or through other seeds, that was rejected and so couldn't
-   * finish joining until very recently.
+   * Whether a process's join may be blocked by a seed that was itself rejected, and so couldn't finish joining until
+   * very recently. This includes indirect seeds (the seeds of its seeds).
    */
   #mayAwaitRejectedPeer(process: ProcessState, others: readonly ProcessState[]): boolean {
     const truth = this.#truth
-    // After its rejection expires, a peer still has to query the members, found the cluster and respond.
+    // Once `rejectionMemoryMs` has passed, a rejected seed still needs time to query the members, found the cluster and
+    // respond.
     const recoveryMs = founderGraceMs + (truth.hasExactTiming ? 20 * truth.world.latencyMs[1] : seedTimeoutMs)
     const since = Math.max(process.startedAt, truth.now - recoveryMs) - rejectionMemoryMs
     const reached = new Set([process])
@@ -132,12 +138,14 @@ export class JoinModel implements SubModel {
     const donors = others.filter((other) => other.hasEverJoined || other.isPastRelease || !other.isRunning)
     if (truth.hasExactTiming)
       this.#check('founding', donors.length > 0, () => `${label} is no founder, and had no donor`)
-    // A stopping peer doesn't report new peers, and a joining peer gives up waiting for a donor that is full or slow.
+    // Check that a donor knows about the joining peer, except in two cases. A peer that is shutting down doesn't emit
+    // `peer:new`, and a joining peer stops waiting for a donor that is slow or at capacity.
     const isWatched = others.every((other) => other.lastStopAt < startedAt && (other.isRunning || other.end !== 'stop'))
     if (!isWatched || !truth.hasExactTiming || truth.now - startedAt >= seedTimeoutMs)
       return this.#check.excuse('donorKnows')
     const isKnown = donors.some(({ discoveredAt }) => (discoveredAt.get(process.name) ?? -Infinity) >= startedAt)
-    // A joining peer's copy of the data is complete even if its donors die before they learn of that peer.
+    // Skip the check if the donors died before they discovered the joining peer, because its copy of the data is still
+    // complete.
     const met = donors.filter(({ name }) => process.discoveredAt.has(name))
     const areGone = met.length > 0 && met.every(({ isRunning }) => !isRunning)
     if (!isKnown && areGone) return this.#check.excuse('donorKnows')
@@ -147,7 +155,7 @@ export class JoinModel implements SubModel {
   #checkFounding(process: ProcessState, others: readonly ProcessState[]): void {
     const truth = this.#truth
     const { label, startedAt } = process
-    // `addPeer` makes a lone peer join again.
+    // Skip this check after an `addPeer` call, which makes a peer that is alone start joining again.
     const donor = truth.lastAddPeerAt < startedAt ? truth.holders.findReachableDonor(process) : undefined
     this.#check('founding', donor === undefined, () => `${label} has founded a cluster beside ${donor?.label}`)
     const ms = truth.now - startedAt
@@ -187,7 +195,8 @@ export class JoinModel implements SubModel {
       this.#check('lastStop', hasWarned, () => `the writes of ${label} reached no peer, and stop() did not warn`)
     }
     if (ranSince(endedAt) || process.livePeersAtStop.length > 0) return
-    // A peer that is still joining waits for its seeds, and a dispatcher waits for its calls.
+    // Skip the time limit if `stop()` has a reason to be slow: a peer that is still joining waits for its seeds, and a
+    // dispatcher waits for its calls.
     if (!truth.hasExactTiming || process.joinedAt === Infinity || process.features.includes('calls')) {
       return this.#check.excuse('lastStop')
     }

@@ -8,15 +8,15 @@ interface Write extends Expiring {
   readonly key: string
   readonly bytes: number
   /**
-   * The time since which the key has continuously had a value without a TTL. `maxBytes` is the size of the key's
-   * largest value since then.
+   * `presentSince` is the start of the period in which the key has always had a value with no TTL. `maxBytes` is the
+   * size of the key's largest value in that period.
    */
   readonly presentSince: number
   readonly maxBytes: number
   deletedAt: number
 }
 
-/** What one process's handlers have reported about one peer's keys. */
+/** The changes to one peer's keys that a process's event handlers have reported. */
 interface HandlerReports {
   /**
    * The ID of the latest reported value for each key. The ID is negated once a handler has correctly reported that
@@ -29,7 +29,7 @@ interface HandlerReports {
   lastId: number
 }
 
-/** How long a peer's death may go undetected, which is allowed in addition to `forgetAfterMS`. */
+/** The longest time that a peer's death may go undetected. The check adds this to `forgetAfterMS`. */
 const maxDetectionMs = 30_000
 
 /** Checks per-peer keys by comparing what peers report with a plain `Map` of each process's writes. */
@@ -84,14 +84,14 @@ export class KeyModel implements SubModel {
     const seen = `know of ${observer.label} reports ${key} of ${peer} as ${id}`
     const write = this.#findWrite(peer, key, id, () => seen)
     if (write === undefined) return
-    // A key that was skipped because of a size limit arrives out of order, once there is room for it or its owner
-    // returns.
+    // If a size limit made the peer skip a key, that key arrives later and out of order, when capacity becomes
+    // available or the key's owner returns.
     const mayBeRefilled = ['maxStateBytes', 'source'].some((cause) => observer.omissions.own.has(cause)) && id > before
     if (mayBeRefilled && id < reports.lastId) this.#check.excuse('keyOrder')
     else this.#check('keyOrder', id > reports.lastId, () => `${seen}, after value ${reports.lastId}`)
     this.#check('keyReturns', id >= Math.abs(before) && id !== -before, () => `${seen}, which it knew to be gone`)
-    // A peer that missed a deletion can relay the old value, but only while the owner is running or hasn't been
-    // forgotten.
+    // A deleted value can reappear if it is relayed by a peer that missed the deletion. This is only allowed while the
+    // key's owner is running or hasn't been forgotten yet.
     const forgetMs = Math.max(...truth.world.profiles.map(({ forgetAfterMS }) => forgetAfterMS))
     const ageMs = at - write.deletedAt
     const isTimely =
@@ -141,8 +141,8 @@ export class KeyModel implements SubModel {
   }
 
   /**
-   * Checks that a peer that just joined has a value, old or new, for each key that existed before this round and has
-   * only been overwritten since.
+   * Checks that a newly joined peer isn't missing keys that were being overwritten. If a key existed at the last
+   * `settle` step and has only been overwritten since, the peer must have either an old or a new value for it.
    */
   #checkHotKeys(observer: ProcessState, view: PeerSnapshot, owner: ProcessState): void {
     const truth = this.#truth
@@ -176,7 +176,10 @@ export class KeyModel implements SubModel {
     }
   }
 
-  /** Compares an observer's view with an owner's keys, skipping any that the owner has changed since `until`. */
+  /**
+   * Compares the copy of `owner`'s keys that `observer` has with the actual keys, skipping any that `owner` has changed
+   * since `until`.
+   */
   #compareKeys(rule: Rule, observer: ProcessState, view: PeerSnapshot, owner: ProcessState, until = Infinity): void {
     const ids = view.keys.get(owner.name) ?? new Map<string, number>()
     const current = this.#keysOf(owner)
@@ -189,8 +192,8 @@ export class KeyModel implements SubModel {
       const isRight =
         id === write?.id || (id === undefined && write !== undefined && !isLiveEverywhere(this.#truth, write))
       const reads = (): string => `${observer.label} reads ${key} of ${owner.label} as ${id} instead of ${write?.id}`
-      // Releases up to 1.4.0 never fetch a key that a relay skipped because of its own size limits, even if the key's
-      // owner returns.
+      // A relay skips keys that exceed its own size limits. Releases up to 1.4.0 never fetch those keys later, even if
+      // their owner returns.
       const mayLack = observer.isPastRelease && observer.omissions.own.has('source')
       if (isRight || id !== undefined || !(mayLack || observer.maySkipEntry(owner, key, write?.bytes ?? 0))) {
         return this.#check(rule, isRight, reads)

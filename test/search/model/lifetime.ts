@@ -16,7 +16,7 @@ export function hasExpiredEverywhere(truth: RunGroundTruth, { at, expiresAt }: E
   return truth.now > expiresAt && truth.now > expiresAt + expiryToleranceMs + truth.maxDelaySince(at)
 }
 
-/** Whether a value or event can't have expired on any peer yet. */
+/** Whether a value or event is guaranteed not to have expired on any peer yet. */
 export function isLiveEverywhere(truth: RunGroundTruth, { expiresAt }: Expiring): boolean {
   return truth.now < expiresAt - (truth.hasExactTiming ? expiryToleranceMs : 5_000)
 }

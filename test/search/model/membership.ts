@@ -2,12 +2,15 @@ import type { Fact, PeerSnapshot } from '../facts.js'
 import type { RuleChecker } from './rules.js'
 import type { SubModel, ProcessState, RunGroundTruth } from './truth.js'
 
-/** Time limit for all peers to detect a killed process. `silenceDetectionMs` applies to an unresponsive host. */
+/**
+ * Time limits for all peers to detect a failure: `crashDetectionMs` for a killed process, and `hostDownDetectionMs` for
+ * an unresponsive host.
+ */
 const crashDetectionMs = 200
 const hostDownDetectionMs = 5_000
 /**
- * The detection time limit if most peers become unresponsive. It is longer because too few peers remain to confirm a
- * suspicion, and an observer may itself be the one that is cut off.
+ * The time limit for failure detection if most peers become unresponsive. It is longer than usual because too few peers
+ * remain to confirm a suspicion, and an observer can't rule out that its own network has failed.
  */
 const massFailureDetectionMs = 10_000
 
@@ -35,7 +38,8 @@ export class MembershipModel implements SubModel {
 
   #checkPeerStop(observer: ProcessState, name: string, reason: string): void {
     const truth = this.#truth
-    // If the peer had two incarnations in this round, the `peer:stop` event could refer to either, so it isn't checked.
+    // If the peer has had two incarnations since the last `settle` step, the `peer:stop` event could refer to either,
+    // so it isn't checked.
     const [peer, other] = truth.processes.filter((each) => each.name === name && each.endedAt > truth.settledAt)
     if (peer === undefined) return
     const rule = peer.end === undefined ? 'falseDeath' : peer.end === 'stop' ? 'leave' : 'detection'

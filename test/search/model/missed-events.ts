@@ -3,13 +3,13 @@ import type { RuleChecker, Rule } from './rules.js'
 import { getOrCreate, type SubModel, type ProcessState, type RunGroundTruth } from './truth.js'
 
 /**
- * Tracks the events from one incarnation of a sender that a receiver must either receive or report as missed in this
- * round.
+ * Tracks the events that a receiver must either receive or report as missed. It covers one incarnation of one sender,
+ * since the last `settle` step.
  */
 interface OutstandingEvents {
   /**
-   * The IDs of the events that were published after the receiver joined and that it hasn't received, each with the rule
-   * to check it under.
+   * The events that were published after the receiver joined, but haven't arrived yet. Maps each event ID to the rule
+   * that applies to it.
    */
   readonly unheard: Map<number, Rule>
   missed: number
@@ -29,8 +29,8 @@ export class MissedEventModel implements SubModel {
   /** The names of the peers that have stopped or been killed at least once. */
   readonly #exitedPeerNames = new Set<string>()
   /**
-   * For each receiver, the peers that it reported in `peer:new` without a following `peer:start`. That `peer:new` may
-   * refer to an incarnation that has already ended.
+   * For each receiver, the peers for which it emitted `peer:new` but no subsequent `peer:start`. In that case, the
+   * `peer:new` event may refer to an incarnation that has already ended.
    */
   readonly #possiblyDepartedPeers = new Map<ProcessState, Set<string>>()
 
@@ -91,15 +91,16 @@ export class MissedEventModel implements SubModel {
   }
 
   /**
-   * Picks the rule to check an event under. The `olderSender` known issue has its own rule, so that disabling that rule
-   * hides no other bug.
+   * Selects the rule that applies to an event. Events affected by the `olderSender` known issue get a separate rule, so
+   * that it can be disabled without hiding other bugs.
    */
   #pickRule(receiver: ProcessState, sender: ProcessState): Rule {
     const hasMet = (receiver.discoveredAt.get(sender.name) ?? -Infinity) > sender.startedAt
     if (hasMet && this.#possiblyDepartedPeers.get(receiver)?.has(sender.name) !== true) return 'eventCounted'
     // Peers compare their start times in whole milliseconds.
     if (sender.startedAt < receiver.startedAt + 1) return 'olderSender'
-    // An earlier release doesn't publish its age, so clock skew can make it look like an older sender.
+    // Peers on earlier releases don't publish their uptime, so with clock skew they can appear to have started before
+    // the receiver.
     return sender.isPastRelease && this.#truth.hasClockSkew ? 'olderSender' : 'eventCounted'
   }
 

@@ -85,8 +85,9 @@ function edit<Kind extends Fact['is']>(
 }
 
 /**
- * Returns a function that injects a bug by changing the peer snapshots in all facts of kind `is`, starting from the
- * `round`th time that the cluster settled. Only process `by` is affected, or every process if `by` is undefined.
+ * Returns a function that injects a bug by changing the peer snapshots in all facts (recorded observations) of kind
+ * `is`. Only process `by` is affected, or every process if `by` is undefined. The change starts at the `round`th
+ * `settled` fact, or at the start of the run if `round` is 0.
  */
 function views(
   is: Fact['is'],
@@ -126,8 +127,8 @@ const dropsDeaf = ({ by, peer }: FactOf<'peer:stop'>) => by === 1 && peer === de
 const whileDeaf = (other: object) => edit('peer:stop', beside(other), dropsDeaf)
 
 /**
- * Repeats the poll of the peers' state just after the catch-up deadline, which applies even without a low-bandwidth
- * link.
+ * Repeats the recorded poll of the peers' state just after the 15 s catch-up deadline. That deadline applies even if no
+ * link has a bandwidth limit.
  */
 const pollsAgain = (compared: Fact) => {
   const again = [...right.filter(({ is }) => is === 'polled'), compared]

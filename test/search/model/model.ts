@@ -24,7 +24,7 @@ export class SearchModel {
   readonly findings: Finding[] = []
   /** How many times each rule was checked. */
   readonly checks: Partial<Record<Rule, number>> = {}
-  /** How many times each rule was skipped, because it guarantees nothing in that situation. */
+  /** How many times each rule was skipped because its guarantee didn't apply. */
   readonly excused: Partial<Record<Rule, number>> = {}
   readonly #truth: RunGroundTruth
   readonly #calls: CallModel
@@ -62,7 +62,7 @@ export class SearchModel {
     return this.#catchUp.isPending
   }
 
-  /** Processes the next fact. Facts must be passed in chronological order. */
+  /** Processes the next fact (a reported action or observation). Facts must be passed in chronological order. */
   onFact(fact: Fact): void {
     const truth = this.#truth
     truth.now = fact.at

@@ -33,8 +33,8 @@ export class ProcessState {
   lastStopAt = -Infinity
   hasEverJoined = false
   /**
-   * False if the latest `stop()` call rejected. `lastLive` lists the peers that this process considered alive at the
-   * time of that call.
+   * `wasStopConfirmed` is false if the latest `stop()` call rejected. `livePeersAtStop` lists the peers that this
+   * process considered alive when it made that call.
    */
   wasStopConfirmed = true
   livePeersAtStop: readonly string[] = []
@@ -48,8 +48,8 @@ export class ProcessState {
   /** Whether the process's host was down before it started. */
   wasHostDown = false
   /**
-   * Whether the seed is a hostname. `startedWithoutLookups` is true if DNS lookups were failing when the process
-   * started.
+   * `usesDNSSeed` is true if the seed is a hostname. `startedDuringDNSOutage` is true if DNS lookups were failing when
+   * the process started.
    */
   usesDNSSeed = false
   startedDuringDNSOutage = false
@@ -58,8 +58,8 @@ export class ProcessState {
   /** The processes that were running at those seed addresses when this process started. */
   seeds: readonly ProcessState[] = []
   /**
-   * The size limits that have caused entries to be skipped, as reported in `peer:rejected` events. `own` is for entries
-   * that this process skipped, and `others` is for entries that it wrote and other processes skipped.
+   * The names of the size limits that caused log entries to be skipped, as reported in `peer:rejected` events. `own`
+   * covers entries that this process skipped, and `others` covers entries of this process that other processes skipped.
    */
   readonly omissions = { own: new Set<string>(), others: new Set<string>() }
 

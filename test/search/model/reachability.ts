@@ -25,11 +25,11 @@ interface NamedMachine {
   readonly name: string
 }
 
-/** Tracks which machines could reach each other in this round, and when. */
+/** Tracks which machines could reach each other since the last `settle` step, and when. */
 export class Reachability {
   /**
-   * The time until which DNS lookups for the seed hostname failed. `rejectsUntil` is the time until which some peers
-   * rejected others.
+   * `lookupsFailUntil` is when DNS lookups for the seed hostname stopped failing. `rejectsUntil` is when peers stopped
+   * rejecting each other. Each is Infinity while its fault is active.
    */
   lookupsFailUntil = -Infinity
   rejectsUntil = -Infinity
@@ -70,8 +70,8 @@ export class Reachability {
   }
 
   /**
-   * Describes the active fault that stops one machine from receiving anything. Undefined if there is none, or if this
-   * round has had other faults too.
+   * The active fault that blocks all inbound traffic to one machine. It is undefined if there is no such fault, or if
+   * there have been other faults too since the last `settle` step.
    */
   get inboundOutage(): InboundOutage | undefined {
     const [fault] = this.#faults

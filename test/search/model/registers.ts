@@ -5,10 +5,10 @@ import { getOrCreate, type SubModel, type ProcessState, type RunGroundTruth } fr
 
 /** If two writes are more than this far apart and the clocks are correct, the later one wins. */
 const clockToleranceMs = 1_000
-/** A cluster needs up to this long to settle after a peer has returned. */
+/** The longest time that the cluster needs to converge after a disconnected peer returns. */
 const maxRejoinMs = 5_000
 
-/** How long the tombstone lasts for a key that peers adopt with `believe`. */
+/** The tombstone lifetime for keys that peers adopt with `believe`. */
 const believeTombstoneTtlMs = 86_400_000
 
 /**
@@ -25,7 +25,7 @@ interface Write extends Expiring {
   readonly order: number
   readonly key: string
   readonly writer: ProcessState
-  /** The ID of the value that the writer read just before writing. */
+  /** The ID of the key's previous value, which the writer read just before this write. */
   readonly over: number | undefined
   /** For a `setDefault` write, the time on the writer's clock. */
   readonly defaultAt: number | undefined
@@ -33,18 +33,18 @@ interface Write extends Expiring {
   readonly readers: Set<ProcessState>
 }
 
-/** The state of one last-write-wins key. Once the cluster has settled, only the winning write matters. */
+/** The state of one last-write-wins key. Once the cluster has converged, only the winning write matters. */
 interface Register {
   winner: Write | undefined
-  /** This round's writes, in chronological order. */
+  /** The writes since the last `settle` step, in chronological order. */
   writes: Write[]
   /**
-   * Whether writes to this key may have been lost or undone in an earlier round, in which the key couldn't be checked.
+   * Whether the key's state is uncertain, because its check was skipped at an earlier `settle` step and writes may have
+   * been lost or undone at that time.
    */
   isUncertain: boolean
   /**
-   * Whether the key has ever been deleted or had a TTL. As long as it hasn't, the earliest `setDefault` write beats
-   * later ones.
+   * Whether the key has ever been deleted or had a TTL. If not, the earliest `setDefault` write wins over later ones.
    */
   mayHaveTombstone: boolean
 }
@@ -93,7 +93,7 @@ export class RegisterModel implements SubModel {
 
   #checkDefault(process: ProcessState, { key, id, over, read }: FactOf<'defaulted'>): void {
     const before = over === undefined ? undefined : this.#writesById.get(over)
-    // With a real clock, the value can expire between the two reads.
+    // In real time, the value can expire between the reads before and after `setDefault`, so skip the check.
     if (!this.#truth.hasExactTiming && before !== undefined && !isLiveEverywhere(this.#truth, before)) return
     const message = (): string =>
       `${this.#describeRead(process, key, read)} after the default ${id}, and read ${over} before`
@@ -191,8 +191,8 @@ export class RegisterModel implements SubModel {
   }
 
   /**
-   * Checks that the value that all peers read for a key is a valid winner among the writes to it, and records it as the
-   * winner.
+   * Checks that the value on which all peers converged comes from a write that was allowed to win, and records that
+   * write as the winner.
    */
   #checkWinner(register: Register, id: number | undefined, reads: () => string): void {
     const truth = this.#truth
@@ -249,7 +249,7 @@ export class RegisterModel implements SubModel {
     )
   }
 
-  /** Whether the cluster must still have a write from this round, unless a later one replaced it. */
+  /** Whether a write is guaranteed not to be lost, although a later write may replace it. */
   #mustSurvive({ writer, readers, at }: Write): boolean {
     if (writer.isRunning || writer.hasHandedOff) return true
     if (this.#space === 'maps' && this.#truth.holders.mustRetainEntriesOf(writer)) return true
@@ -269,8 +269,8 @@ export class RegisterModel implements SubModel {
   }
 
   /**
-   * Whether `write` beats `other`, which is a `setDefault` write. A default that was set after a deletion ranks just
-   * above that deletion, and any other default ranks below all normal writes.
+   * Whether `write` wins over `other`, which is a `setDefault` write. A default value normally loses to all regular
+   * writes. If it was set after a deletion, however, it ranks just above that deletion.
    */
   #beatsDefault(write: Write, other: Write, { winner, writes, mayHaveTombstone }: Register): boolean {
     const truth = this.#truth
@@ -286,8 +286,8 @@ export class RegisterModel implements SubModel {
     const ends = [...(winner === undefined ? [] : [winner]), ...writes].filter(
       (end) => end.order < other.order && this.#isAbsent(end),
     )
-    // Earlier releases don't leave room for defaults in the timestamps after a deletion, so their writes only outrank
-    // such a default if they are later by the clock.
+    // The current release reserves the timestamps just after a deletion for `setDefault` writes, but earlier releases
+    // don't. A write from an earlier release therefore only wins over such a default if its wall-clock time is later.
     const isAbove = (end: Write): boolean =>
       write.writer.isPastRelease ? this.#isLaterByClock(write, end) : this.#isLater(write, end, winner)
     return ends.every((end) => end !== write && isAbove(end))

@@ -63,8 +63,8 @@ export interface Finding {
 }
 
 export interface RuleChecker {
-  /** Counts one check of a rule, and records a finding if `holds` is false. */
+  /** Counts one check of a rule, and records a violation if `holds` is false. */
   (rule: Rule, holds: boolean, message: () => string): void
-  /** Counts a case in which the rule is skipped, because it guarantees nothing in that situation. */
+  /** Records that a check of the rule was skipped, because its guarantee doesn't apply in the current situation. */
   excuse(rule: Rule): void
 }

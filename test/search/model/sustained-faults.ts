@@ -5,8 +5,9 @@ import type { RuleChecker } from './rules.js'
 import { getOrCreate, type SubModel, type ProcessState, type RunGroundTruth } from './truth.js'
 
 /**
- * Maximum number of failed connection attempts to one address within `dialWindowMs`. Three retry timers can add up: 14
- * attempts to reach a seed, 8 to reach a neighbor and, without UDP, 23 to gossip with a dead member.
+ * Maximum number of failed connection attempts to one address within `dialWindowMs`. Three retry timers can target the
+ * same address: 14 attempts because it is a seed, 8 because it is a neighbor and, if UDP is disabled, 23 to gossip with
+ * it as a dead member.
  */
 const maxFailedConnects = 50
 
@@ -24,13 +25,13 @@ export class SustainedFaultModel implements SubModel {
   readonly #truth: RunGroundTruth
   readonly #check: RuleChecker
   /**
-   * This round's writes, by key or event ID. An entry is undefined, and isn't checked, if its key was changed more than
-   * once.
+   * The writes since the last `settle` step, by key or event ID. An entry is undefined, and isn't checked, if its key
+   * was changed more than once.
    */
   readonly #writes = new Map<string, Write | undefined>()
   /**
-   * For each process, the IDs of the events that it received in this round, and the names of the senders whose events
-   * it reported as missed.
+   * What each process has received since the last `settle` step: the ID of each event that arrived, and the name of
+   * each sender whose events it reported as missed.
    */
   readonly #received = new Map<ProcessState, Set<number | string>>()
 
@@ -132,8 +133,8 @@ export class SustainedFaultModel implements SubModel {
   }
 
   /**
-   * Returns the process that can't receive, provided that this is the round's only fault and no process has started or
-   * exited.
+   * Returns the process whose inbound traffic is blocked. Returns undefined if there has been any other fault, process
+   * start or process exit since the last `settle` step.
    */
   #findInboundBlockedProcess(): { readonly process: ProcessState; readonly since: number } | undefined {
     const truth = this.#truth
@@ -156,8 +157,8 @@ export class SustainedFaultModel implements SubModel {
   }
 
   /**
-   * Whether the time limit for convergence (`agreementMs`) has passed since `at`. The elapsed time is rounded, because
-   * virtual time has fractional milliseconds.
+   * Whether `convergenceTimeoutMs` has passed since `at`. The elapsed time is rounded, because virtual time has
+   * fractional milliseconds.
    */
   #hasHadTimeToConverge(at: number): boolean {
     return Math.round(this.#truth.now - at) >= convergenceTimeoutMs * this.#truth.slowness

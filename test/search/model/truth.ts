@@ -15,21 +15,26 @@ export type { ProcessState }
  */
 const maxFaultDelayMs = 30_000
 /**
- * The longest time that a message can be queued on a low-bandwidth link, because no round with such links lasts longer.
+ * The longest time that a message can be queued on a low-bandwidth link. No test keeps its links throttled for longer
+ * than this.
  */
 const maxThrottleDelayMs = 600_000
 
 /** A part of the model that checks the rules for one feature. */
 export interface SubModel {
-  /** Called for each fact from a process, before {@link RunGroundTruth} is updated with it. */
+  /**
+   * Called for each fact (an action or observation that a process reported), before {@link RunGroundTruth} is updated
+   * with it.
+   */
   onFact(fact: Fact, process: ProcessState): void
   onSettled(views: ReadonlyMap<ProcessState, PeerSnapshot>): void
 }
 
 /**
- * Records what actually happened in a run: which processes ran, and which faults occurred. A **round** lasts from the
- * end of one `settle` step to the end of the next. Once a round has had a fault, `reach` and `holders` determine which
- * guarantees still apply.
+ * Records what actually happened in a run: which processes ran, and which faults occurred.
+ *
+ * A run is divided into **rounds**. Each ends with a `settle` step, which removes all faults and waits for the cluster
+ * to converge. After a fault, `reach` and `holders` determine which guarantees still apply for the rest of the round.
  */
 export class RunGroundTruth {
   readonly world: World
@@ -44,15 +49,15 @@ export class RunGroundTruth {
   lastAddPeerAt = -Infinity
   settledAt = -Infinity
   isFaultFree = false
-  /** Whether this round has had no fault, and no process has started or exited in it. */
+  /** Whether there has been no fault, process start or process exit since the last `settle` step. */
   isMembershipStable = false
   /**
-   * Whether, at some point in this round, no running process had all the data from before the round. If so, keys
-   * adopted with `believe` may be lost, because a stopping peer doesn't hand them off.
+   * Whether, at some point since the last `settle` step, no running process was fully synced. If so, keys that were
+   * adopted with `believe` may be lost, because a peer doesn't hand them off when it shuts down.
    */
   hadNoSyncedProcess = false
   hasClockSkew = false
-  /** The earliest time in this round at which a peer may have been partitioned, stalled or stopped. */
+  /** The earliest time since the last `settle` step at which a peer may have been partitioned, stalled or stopped. */
   #firstDisconnectAt = Infinity
   readonly #delays: { until: number; readonly ms: number }[] = []
 
@@ -75,7 +80,7 @@ export class RunGroundTruth {
     return !this.isFaultFree && !isSafe && (isBounded || this.now - this.settledAt >= forgetMs / 2)
   }
 
-  /** The longest time that a peer may have been cut off in this round. */
+  /** The longest time that any peer may have been disconnected since the last `settle` step. */
   get maxDisconnectedMs(): number {
     return Math.max(0, this.now - this.#firstDisconnectAt)
   }
@@ -173,7 +178,8 @@ export class RunGroundTruth {
     process.joinedAt = process.endedAt = process.portClosedAt = Infinity
     process.end = undefined
     this.isMembershipStable = false
-    // Release 1.0.0 doesn't tell a joining peer which data it must wait for.
+    // The initial sync may be incomplete, so treat these cases as faults: no seed is running, or a peer runs release
+    // 1.0.0, which doesn't tell joining peers which data to wait for.
     if (process.seeds.length === 0 || this.running().some(({ isFirstRelease }) => isFirstRelease)) this.#onFault()
   }
 

@@ -55,7 +55,7 @@ class PersistenceStepGenerator {
 
   generate(rounds: number): Step[] {
     for (let round = 0; round < rounds; round++) {
-      // Some peers skip a round, so that they return with an outdated disk.
+      // Leave some peers stopped for now, so that their disks are outdated when they start again.
       for (const peer of this.#shuffledPeers()) if (this.#withProbability(0.85)) this.#addStart(peer)
       if (this.#withProbability(0.3)) this.#steps.push({ op: 'settle' })
       for (let left = this.#oneOf(0, 5, 20, 50); left > 0; left--) this.#addAction(this.#oneOf(...this.#peers))

@@ -1,9 +1,12 @@
 import type { FindingCollector } from '../findings.js'
 import type { Rule } from './rules.js'
 
-/** A TTL is sent as the time remaining, so it is extended when a partition or a stall delays the message. */
+/**
+ * How late a value may expire. Messages carry the remaining TTL, so a partition or stall that delays a message also
+ * extends the TTL.
+ */
 const lateExpiryToleranceMs = 60_000
-/** TTLs are rounded whenever they are sent or saved. */
+/** The tolerance for TTLs, which are rounded whenever they are sent or saved. */
 const roundingToleranceMs = 100
 
 /** One write to a map. */
@@ -96,7 +99,8 @@ export class PersistenceModel {
       const holds = candidates.some((write) =>
         read === undefined ? this.#earliestTombstoneTime(write) <= now : write === read,
       )
-      // Only another peer may restore an overwritten value. A peer's own files must never do so.
+      // Once a tombstone is gone, another peer may restore an overwritten value. However, a peer must never restore one
+      // from its own files.
       const isFromOwnFile = this.#hasOnePeer && read !== undefined && read.at < least.at
       const isExcused = !holds && !isFromOwnFile && candidates.some((write) => this.#mayHaveLostTombstone(write, now))
       if (isExcused) tally.addAll('excused', { [rule]: 1 })

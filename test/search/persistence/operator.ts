@@ -11,7 +11,7 @@ import type { Step, World } from './plan.js'
 import { PersistenceProgram } from './program.js'
 import type { Rule } from './rules.js'
 
-/** Peers that can reach each other agree within this time. */
+/** Time limit for peers that can reach each other to converge. */
 const convergenceTimeoutMs = 15_000
 /** A call that is pending for this long is treated as hung. */
 const callTimeoutMs = 60_000

@@ -17,7 +17,7 @@ import { MinimumState, type PersistenceModel, type PersistenceView } from './mod
 import { dayMs, deletionMsByMap, type Command, type MapCommand, type MapName } from './plan.js'
 import type { Rule } from './rules.js'
 
-/** A running peer must merge the file that a dead process left on its disk within this time. */
+/** Time limit for a running peer to merge a file that a dead process left on the same disk. */
 const orphanFileMergeTimeoutMs = 300_000
 /**
  * A `flushShared()` call may still fail this long after disk space was freed, because it can join a save that was
@@ -178,8 +178,8 @@ export class PersistenceProgram {
   }
 
   /**
-   * Increments both the cluster-wide counter and one that only this process uses, because in the cluster-wide counter a
-   * lost increment could mask a duplicated one.
+   * Increments two counters: one that all processes share, and one that only this process uses. The second is needed
+   * because, in the shared counter, a lost increment and a duplicated one could cancel each other out.
    */
   #incrementCounters(): void {
     const { model, label } = this.#setup

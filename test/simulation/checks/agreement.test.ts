@@ -2,7 +2,10 @@ import t from 'tap'
 import { AgreementCheck, agreementTimeoutMs } from '../../../simulation/checks/agreement.js'
 import { CheckHarness } from '../fixtures/harness.js'
 
-/** Runs the agreement check on two peers. The owner holds an increasing number, and the observer holds a copy of it. */
+/**
+ * Runs the agreement check on two peers. The writer (`owner`) holds an increasing number, and the reader (`observer`)
+ * holds a copy of it.
+ */
 class Pair {
   readonly known = { observer: 0, owner: 0 }
   isCut = false

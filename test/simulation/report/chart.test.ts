@@ -36,7 +36,7 @@ t.test('an SVG chart has the curve, its scale and an escaped title', async (t) =
   t.match(picture, '>20 ms</text>')
 })
 
-/** A latency distribution that reaches half of the peers within 1 ms, and has a long tail. */
+/** A latency distribution with a long tail, in which half of the peers are reached within 1 ms. */
 const latencies = [
   [0, 0],
   [0.5, 0.01],

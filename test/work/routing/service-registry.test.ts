@@ -66,8 +66,8 @@ t.test("a burst of entity calls or idle entity listeners does not keep callers f
   await sim.run(2_000)
   waitIn(3, 20, 0)
   await sim.run(12_000)
-  // The reply to peer 2's call includes peer 3's 20 calls in the worker's load, but those calls finish before the
-  // worker's next load advertisement is due.
+  // Give peer 2 a stale load value. The reply to its call reports a load that includes peer 3's 20 calls, which then
+  // finish before the worker's next load advertisement is due.
   waitIn(2, 1, 10)
   waitIn(3, 20, 20)
   await sim.run(2_000)

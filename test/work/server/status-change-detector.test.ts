@@ -2,8 +2,8 @@ import t from 'tap'
 import { StatusChangeDetector } from '../../../lib/work/server/status-change-detector.js'
 
 /**
- * Feeds the detector 60 statuses from `usual`, one per second. Returns the score that it then gives to the change to
- * the status `last`.
+ * Records 60 baseline statuses from `usual`, one per second, followed by the status `last`. Returns the detector's
+ * score for that final change.
  */
 function surpriseOf(usual: (second: number) => unknown, last: unknown): number {
   const surprise = new StatusChangeDetector()

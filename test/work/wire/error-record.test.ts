@@ -73,8 +73,8 @@ t.test('stack traces are not sent by default, however deeply the error is nested
     Object.entries(wrappers).flatMap(([place, wrap]) => {
       const text = bytesOf(wrap(inner), false)
       const leaks = / {2}at |error-record\.test|evalmachine|node:|stack trace/.test(text)
-      // Circular data can't be encoded, so a circular object in an error's `data` is expected to lose the inner error's
-      // message.
+      // The inner error's message must survive, unless it is part of a circular object in the outer error's `data`,
+      // because circular data can't be encoded.
       const isLost = !text.includes('no funds') && `${kind} ${place}` !== 'circle data'
       return leaks || isLost ? [`${kind} in ${place}: ${text}`] : []
     }),

@@ -21,9 +21,9 @@ export class LivenessState {
   isWatchedTemporarily = false
   probedAt = -Infinity
   suspicion: Readonly<Suspicion> | undefined = undefined
-  /** The heartbeat with which the member last refuted a suspicion. */
+  /** The heartbeat counter that the member announced when it last refuted a suspicion. */
   refutedBeat = 0
-  /** The member's heartbeat when it was declared dead. Only a higher one revives it. */
+  /** The member's heartbeat counter when it was declared dead. Only a higher value revives it. */
   heartbeatAtDeath = 0
   /** When the member died or left, or Infinity while it is live. */
   stoppedAt = Infinity
@@ -34,8 +34,8 @@ export class LivenessState {
    */
   ignoresRefusals = false
   /**
-   * If this process has been suspended and hasn't heard from the member since, when the member was last known to be
-   * alive. Otherwise Infinity. See `resume-detector.ts`.
+   * When the member was last known to be alive, if nothing has arrived from it since this process was suspended.
+   * Otherwise Infinity. See `resume-detector.ts`.
    */
   lastSeenBeforeSleep = Infinity
 
@@ -114,7 +114,10 @@ export class LivenessState {
     liveness.lastSeenBeforeSleep = Math.min(liveness.lastSeenBeforeSleep, since)
   }
 
-  /** Records that the member was alive at the time `at`. Only the current time clears `lastSeenBeforeSleep`. */
+  /**
+   * Records that the member was alive at the time `at`. If that is the current time, this clears `lastSeenBeforeSleep`.
+   * Otherwise, it sets that field to `at`.
+   */
   static markSeen(member: HasLivenessState, at: number, now: number): void {
     LivenessState.#getWritableState(member).lastSeenBeforeSleep = at >= now ? Infinity : at
   }

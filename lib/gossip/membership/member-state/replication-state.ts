@@ -29,8 +29,8 @@ export class ReplicationState {
    */
   broadcastsUntil = -Infinity
   /**
-   * Batches of the member's log arrived out of order, so a batch that ends below this version doesn't imply that more
-   * will follow.
+   * Set when batches of the member's log arrive out of order. A batch that ends below this version is a late one, and
+   * doesn't imply that more will follow.
    */
   outOfOrderVersion = 0
   /** Whether this peer is pulling the member's log; see `bulk/pulls.ts`. */

@@ -5,9 +5,9 @@ const maxObservers = 16
 export class Suspicion {
   /** When the suspicion's timeout started. */
   since: number
-  /** The member's heartbeat at the time of the suspicion. A higher one refutes the suspicion. */
+  /** The member's heartbeat counter at the time of the suspicion. A higher value refutes the suspicion. */
   readonly beat: number
-  /** The highest heartbeat in any suspicion from the member's regular observers. */
+  /** The highest heartbeat counter that any of the member's regular observers has reported in a suspicion. */
   latestBeat: number
   /** Whether this peer has written the suspicion to its log. */
   isAnnounced = false

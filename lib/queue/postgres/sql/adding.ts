@@ -159,12 +159,12 @@ end`,
 /**
  * Adds a job, or a `BlobChunk` of its blob, within the user's transaction, without locking any other row. Returns the
  * dependencies that the transaction can't see. The final outcomes of the other dependencies are recorded with the job,
- * because they may expire before the commit. For a `DedupedArgument`, it locks the waiting job and returns its token
- * instead.
+ * because they may expire before the commit. For a `DedupedArgument`, it instead locks the waiting job and returns that
+ * job's token.
  *
- * It first checks that the client is connected to the queue's database, by finding either the process's row or a
- * matching database identity (`place`). Either is accepted, because a stalled process loses its row, and a moved
- * database has a different identity.
+ * The function first checks that the client is connected to the queue's database. The check passes if this process has
+ * a row in `processes`, or if the database identity (`place`) matches. Neither test is enough alone, because a stalled
+ * process loses its row, and a moved database has a different identity.
  */
 const stageJobSql = defineEntryPoint(
   'stage',

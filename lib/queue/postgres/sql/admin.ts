@@ -46,8 +46,8 @@ end`,
 )
 
 /**
- * Cancels a job, or discards a dead letter. The row keeps its `holder`, so that the process holding the job finds out
- * that it was cancelled.
+ * Cancels a job, or discards a dead letter. The `holder` column is left unchanged, so that the process holding the job
+ * finds out about the cancellation.
  */
 const cancelJobSql = defineEntryPoint(
   'abort',
@@ -75,8 +75,8 @@ end`,
 )
 
 /**
- * Cancels or discards as many of the listed jobs as fit in one statement, and returns a `tried` event for each. If jobs
- * from the `inbox` table can't be stored yet (see `admit`), none is tried.
+ * Cancels or discards as many of the listed jobs as fit in one statement, and returns a `tried` event for each. If some
+ * of them are still in the `inbox` table and can't be moved to `jobs` yet (see `admit`), no job is processed.
  */
 const cancelJobsSql = defineEntryPoint(
   'abort_some',
@@ -116,8 +116,8 @@ end`,
 )
 
 /**
- * Requeues a dead letter. That job, and any unclaimed jobs that depend on it, then wait again for their unfinished
- * dependencies.
+ * Requeues a dead letter. If the job has unfinished dependencies, it waits for them again. The same applies to any
+ * unclaimed jobs that depend on it.
  */
 const retryDeadLetterSql = defineEntryPoint(
   'revive',
@@ -189,14 +189,15 @@ begin
 end`,
 )
 
-/** Empties the inbox on behalf of release 1.2.0, which doesn't call `empty_inbox` itself. */
+/** Moves jobs out of the `inbox` table for callers on release 1.2.0, which don't call `empty_inbox` themselves. */
 const emptyInboxForV1 = `if not ${isPaged} then perform from empty_inbox#(null, null); end if;`
 
 const [noHolder, lastHolder] = ['0', 'f'].map((digit) => `'${digit.repeat(32)}'`)
 
 /**
- * Held jobs are paginated by holder ID. Returns the SQL for the last holder ID in the page after `previous`, which is
- * null if all remaining jobs fit. The number of jobs per holder is bounded, so the page size is too.
+ * Returns the SQL for the end of a page of held jobs, which are paginated by their `holder` column. The result is the
+ * last `holder` value in the page that starts after `previous`, or null if all remaining jobs fit. The page size is
+ * bounded, because so is the number of jobs per value.
  */
 function pageEndHolderSql(previous: string): string {
   return `(select holder from jobs where state = 'held' and holder > ${previous} and ${isPaged}

@@ -3,19 +3,19 @@
  * keeps that row and the waiting job locked, so that the job doesn't start before the commit. Batches never wait for
  * either lock.
  *
- * A job that is added while another with the same ID is running (its *successor*) is linked to that job like a
- * dependent job, so the functions of release 1.2.0 can unblock it too. The successor's payload lists no dependency, so
- * it runs even if the earlier job fails.
+ * If a job is added while another job with the same ID is running, the new job is called its *successor*. The successor
+ * is linked to the running job like a dependent job, so that the functions of release 1.2.0 can unblock it too. Its
+ * payload lists no dependency, so it runs even if the earlier job fails.
  *
- * The handler of a cancelled job may still be running. The job's row then has a lease in `expires`, which its holder
- * renews during each reconciliation. The successor waits until that lease ends.
+ * The handler of a cancelled job may still be running. The job's `expires` column then acts as a lease, which the
+ * process running the handler renews during each reconciliation. The successor waits until that lease ends.
  */
 import { defineHelper, stateIn, successorExpiryMs, maxRows } from './define.js'
 import { minRecheckMs } from './waits.js'
 
 /**
- * The sweep removes `dedupe` IDs whose jobs have finished. It first checks an ID this long after its job is due, and
- * then every `checkIntervalMs`.
+ * The sweep removes `dedupe` IDs whose jobs have finished. It first checks an ID `firstCheckMs` after the job is due,
+ * and then every `checkIntervalMs`.
  */
 const firstCheckMs = 60_000
 const checkIntervalMs = 3_600_000
@@ -24,8 +24,8 @@ const maxLockTimeouts = 20
 
 const isUnfinishedSql = stateIn('ready', 'delayed', 'blocked', 'held')
 /**
- * The SQL condition for a job that is waiting to run. It excludes jobs requeued from an expired lease, because the
- * worker that was declared dead may still be running such a job and finish it.
+ * The SQL condition for a job that is waiting to run. It excludes jobs that were requeued because their process's lease
+ * expired, since that process may still be running them and may yet finish them.
  */
 const isWaitingSql = `${stateIn('ready', 'delayed', 'blocked')} and holder is null and not is_doubtful`
 
@@ -38,9 +38,9 @@ export function lockDedupeIdSql(id: string): string {
 }
 
 /**
- * Adds a deduplicated job (a `DedupedArgument`) whose ID is already locked. Returns the token of the job that is then
- * waiting for that ID. If another statement has locked the waiting job, it waits if `may_wait` is set, and returns null
- * otherwise.
+ * Adds a deduplicated job (a `DedupedArgument`) whose ID is already locked. Returns the token of the waiting job for
+ * that ID, which is either the new job or an existing one. If another statement has locked the existing job, the
+ * function waits if `may_wait` is set, and returns null otherwise.
  */
 const dedupeJobSql = defineHelper(
   'dedupe(given jsonb, may_wait boolean, now_ms bigint)',
@@ -99,8 +99,8 @@ end`,
 )
 
 /**
- * Inserts the rows for `dedupe` IDs. Returns false if another transaction is inserting one of them. It uses a short
- * lock timeout, because `insert` has no clause that skips such rows.
+ * Inserts the rows for `dedupe` IDs. Returns false if another transaction is inserting one of the same IDs. It uses a
+ * short lock timeout, because `insert` has no equivalent of `skip locked`.
  */
 const tryInsertIdsSql = `
 create function @.try_insert_ids#(ids text[]) returns boolean language plpgsql set lock_timeout = '1ms' as $$

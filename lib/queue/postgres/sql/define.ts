@@ -13,7 +13,7 @@
 export const leaseMs = 10_000
 /** Maximum number of rows that one step of a SQL function processes, such as the jobs that it claims or promotes. */
 export const maxRows = 1_000
-/** Maximum number of rows that one step of a SQL function may read if it only compares or counts them. */
+/** Maximum number of rows that one step of an SQL function may scan when it only needs to compare or count them. */
 export const maxScannedRows = 10_000
 /**
  * A statement stops returning jobs, outcomes or values after this many bytes, so that it finishes within its timeout on
@@ -30,7 +30,7 @@ export const maxArgumentBytes = 1 << 19
  * limit the size of a statement.
  */
 export const linkCostBytes = 400
-/** One step of a SQL function stops processing jobs once it has handled this many dependency links. */
+/** Maximum number of dependency links that one step of an SQL function handles before it stops processing jobs. */
 export const maxLinks = Math.floor(maxResultBytes / linkCostBytes)
 
 /**
@@ -40,8 +40,9 @@ export const maxLinks = Math.floor(maxResultBytes / linkCostBytes)
 export const successorExpiryMs = Number.MAX_SAFE_INTEGER
 
 /**
- * A queue can be empty one minute and contain a million jobs the next, so statistics mislead the planner. These
- * settings leave it only one plan for each query. They apply until the function returns.
+ * Settings that apply for the duration of each SQL function. They leave the query planner only one possible plan for
+ * each query. The planner's statistics are unreliable, because a queue can be empty one minute and contain a million
+ * jobs the next.
  */
 const functionSettings = [
   'search_path = @, pg_temp',
@@ -82,22 +83,25 @@ export function stateIn(...states: readonly string[]): string {
   return `state || '' in (${states.map((state) => `'${state}'`).join(', ')})`
 }
 
-/** Returns an SQL condition that `holder` belongs to the process with this ID; see `../holders.ts`. */
+/**
+ * Returns an SQL condition that is true if a job's `holder` column belongs to the process with this ID; see
+ * `../holders.ts`.
+ */
 export function isHeldBy(process: string): string {
   return `holder between ${process} and (left(${process}::text, -4) || 'ffff')::uuid`
 }
 
 /**
- * Returns an SQL condition that the arguments contain a field. It avoids the `?` operator, which migration tools
- * mistake for a placeholder.
+ * Returns an SQL condition that is true if the JSON arguments contain a field. It avoids the `?` operator, which
+ * migration tools mistake for a placeholder.
  */
 export function hasArg(field: string): string {
   return `(args->'${field}' is not null)`
 }
 
 /**
- * An SQL condition that the caller supports pagination with {@link nextPage}. Release 1.2.0 doesn't, and gets all rows
- * in one result.
+ * An SQL condition that is true if the caller supports pagination with {@link nextPage}. Release 1.2.0 doesn't, and
+ * gets all rows in one result.
  */
 export const isPaged = hasArg('is_paged')
 

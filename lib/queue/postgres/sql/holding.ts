@@ -1,4 +1,4 @@
-/** The SQL functions that claim, hold and settle jobs. */
+/** The SQL functions that claim jobs for a process, and then finish, requeue or otherwise update those jobs. */
 import { catchUpMs } from '../../rate-limiter.js'
 import { quarantineRank } from '../../quarantine.js'
 import { maxPriority } from '../wire.js'
@@ -8,20 +8,22 @@ import { minRecheckMs } from './waits.js'
 /** Delay before retrying when another process has locked a rate limit's row. */
 const contentionRetryMs = 5
 /**
- * A search for ready jobs is treated as slow if it scans more dead index entries than this. That means that an old
- * transaction snapshot is preventing their removal.
+ * A search for ready jobs is treated as slow if it scans more dead index entries than this. So many dead entries mean
+ * that an old transaction snapshot is preventing their removal.
  */
 const maxDeadIndexEntries = 3_000
 /**
- * The job IDs at which the next search starts (`floors`) are lowered by this much, because jobs with slightly lower IDs
- * may not have been committed yet.
+ * A safety margin that is subtracted from the job IDs at which the next search starts (`floors`), because jobs with
+ * slightly lower IDs may not have been committed yet.
  */
 const floorLag = 500
 
 /**
- * Finds the first ready job with a job name, excluding quarantined jobs. While an old transaction snapshot makes that
- * search slow, it also returns `floors`: for each priority, an ID below which it found no job. A later search can start
- * at those IDs, but then misses requeued jobs.
+ * Finds the first ready job with a given job name, excluding quarantined jobs.
+ *
+ * A long-running transaction can make this search slow, by keeping dead index entries from being removed. The function
+ * then also returns `floors`: for each priority, the job ID below which it found no ready job. A later search can start
+ * at those IDs, although it then misses requeued jobs.
  */
 const findFirstReadyJobSql = defineHelper(
   'find_head(name bytea, inout floors bigint[], out head_rank integer, out head_id bigint, out passed bigint)',
@@ -53,8 +55,8 @@ end`,
 )
 
 /**
- * The SQL condition, checked while claiming jobs, that the job name isn't paused and that no rate limit has been added
- * since it was last read.
+ * An SQL condition that is checked while claiming jobs. It is true if the job name isn't paused, and hasn't been given
+ * a rate limit since its settings were last read.
  */
 const isAllowedByControls = `not exists(
           select from rules where service = want.service and (is_paused or (per_second is not null and gap is null)))`
@@ -268,9 +270,11 @@ end`,
 )
 
 /**
- * Compares the jobs that a process believes it holds (`known`) with those that the database lists for a range of its
- * holder IDs. Jobs that the process doesn't know about, because the response to a batch was lost, are requeued. Known
- * jobs that have been cancelled are reported.
+ * Reconciles a process's held jobs with the database. `known` lists the jobs that the process believes it holds. They
+ * are compared with the jobs whose `holder` column is between `lowest` and `highest`.
+ *
+ * A job that is missing from `known` is requeued, because the response to the batch that claimed it was lost. A job in
+ * `known` that has been cancelled is reported.
  */
 const reconcileHeldJobsSql = defineHelper(
   'reconcile(lowest uuid, highest uuid, known text[])',

@@ -24,10 +24,10 @@ end`,
 
 /**
  * Requeues the jobs of a process, and removes its lease and locks. `why` is `closed`, `expired` or `refused`. A process
- * whose port refuses connections may be alive behind a firewall, so it keeps its lease and the locks that it holds.
+ * that refuses TCP connections may be alive behind a firewall, so it keeps its lease and the locks that it holds.
  *
- * A job that loses its worker for the second time is quarantined. For a job that was already quarantined, `due` holds
- * the time at which it was claimed, which shows which such job started last.
+ * A job whose worker is lost for the second time is quarantined. For jobs that were already quarantined, the `due`
+ * column holds the time of the claim, which is used to find the one that started last.
  */
 const evictProcessSql = defineEntryPoint(
   'evict',

@@ -8,15 +8,15 @@ import { nowMs, defineHelper } from './define.js'
 const { format, release } = currentFormat('database')
 
 /**
- * How far the ID sequence is advanced after the database is moved without it. This exceeds the number of IDs that a
- * queue uses between two moves, and 8,000 jumps still stay below the largest safe integer.
+ * How far to advance the ID sequence when the tables were copied to another database without it. This is more IDs than
+ * a queue uses between two such moves, yet 8,000 jumps still stay below the largest safe integer.
  */
 const sequenceJump = 2 ** 40
 
 /**
- * Inserts the initial rows of an empty queue. The `removed records` counter starts at the current time, so that readers
- * of records detect a truncation. Existing rows are filtered out first, because a conflict would wait for any
- * transaction that is changing them.
+ * Inserts the initial rows of an empty queue. The `removed records` counter starts at the current time, so that
+ * processes that poll for record changes detect a truncation. Rows that already exist are filtered out first, because
+ * `on conflict` would wait for any transaction that is changing them.
  */
 export const initialRowsSql = `
 insert into @.format select ${format}, '${release}' where not exists(select from @.format) on conflict do nothing;
@@ -52,8 +52,8 @@ end$$;
 `
 
 /**
- * Restores the sequence and the initial rows. Every function that uses a counter or the sequence calls this first,
- * unless it has already checked that the sequence is ahead.
+ * Repairs the ID sequence if it has gone backward, and reinserts any missing initial rows. Every SQL function that uses
+ * a counter or the sequence calls this first, unless it has already checked that the sequence hasn't gone backward.
  */
 const restoreSchemaStateSql = defineHelper(
   'restore()',

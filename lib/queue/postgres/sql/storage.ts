@@ -44,8 +44,8 @@ end`,
 )
 
 /**
- * Applies a list of compare-and-set writes (`Replacement` objects), and returns the index and new revision of each one
- * that succeeds. A new row gets its revision only after it is inserted. Otherwise, another process could create and
+ * Applies a list of compare-and-set writes (`EntryReplacement` objects), and returns the index and new revision of each
+ * one that succeeds. A new row gets its revision only after it is inserted. Otherwise, another process could create and
  * remove the same key with a higher revision in between, and the revision would go backward.
  */
 const replaceEntriesSql = defineEntryPoint(

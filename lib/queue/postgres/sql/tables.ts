@@ -1,4 +1,7 @@
-/** Rows change constantly, so autovacuum must not wait until 20% of a large table is dead, as it does by default. */
+/**
+ * Makes autovacuum run early. Rows change constantly, so it must not wait until 20% of a large table's rows are dead,
+ * as it does by default.
+ */
 const autovacuumOptions = 'with (autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_threshold = 1000)'
 
 /**
@@ -115,8 +118,9 @@ create index blobs_expiry on @.blobs (expires) where expires is not null;
 `
 
 /**
- * The table with which the database ignores a process's outdated batches. It is separate from `processes`, because a
- * batch locks its process's row here, and a lease renewal must never wait for a batch.
+ * The `fences` table, which the database uses to recognize and ignore a process's outdated batches. Each batch locks
+ * its process's row in this table. The table is separate from `processes`, because a lease renewal must never wait for
+ * a batch.
  */
 const fencesTableSql = `
 -- The database ignores the steps of a process up to this number.

@@ -1,8 +1,9 @@
 /**
- * The SQL functions for jobs that are delayed or depend on other jobs. Each dependency is a row in the `links` table.
- * When a dependency succeeds, its links are removed, and when it fails, they are marked as failed. The first remaining
- * link is therefore usually enough to show that a job can't start. The exception is links to successful jobs, which
- * processes on release 1.2.0 leave behind.
+ * The SQL functions for jobs that are delayed or depend on other jobs.
+ *
+ * Each dependency is a row in the `links` table. The row is removed when the dependency succeeds, and marked as failed
+ * when it fails. Finding one remaining row is therefore usually enough to show that a job can't start. The exception is
+ * that processes on release 1.2.0 don't remove the rows for successful dependencies.
  */
 import { defineHelper, stateIn, leaseMs, maxLinks, successorExpiryMs, maxRows } from './define.js'
 
@@ -15,12 +16,12 @@ export const minRecheckMs = 200
 const maxRecheckMs = 3_600_000
 
 /**
- * Checks the dependencies of a locked job, and removes the links to those that succeeded. Returns the job's `Readiness`
- * and the number of links read. A single query reads all dependencies, so none is missed while it moves out of the
- * inbox.
+ * Checks the dependencies of a locked job, and removes the links to those that succeeded. Returns the job's
+ * `DependencyReadiness` and the number of links read. A single query reads all dependencies, so that a dependency can't
+ * be missed while it moves from `inbox` to `jobs`.
  *
- * Without `is_thorough`, it stops at the first unfinished dependency. It starts with the newest dependency, which
- * usually finishes last.
+ * Without `is_thorough`, the check stops at the first unfinished dependency. It starts with the newest dependency,
+ * which usually finishes last.
  */
 const checkDependenciesSql = defineHelper(
   'examine(job text, is_thorough boolean, out readiness jsonb, out cost integer)',
@@ -111,8 +112,8 @@ end`,
 )
 
 /**
- * For each of these jobs that has dependents, adds a row to `nudges`, so that a later batch passes its new outcome on
- * to them.
+ * Queues the new outcomes of these jobs for propagation. For each job that has dependents, it adds a row to the
+ * `nudges` table, which a later batch processes.
  */
 const recordNewOutcomesSql = defineHelper(
   'nudge(tokens text[])',
@@ -220,9 +221,11 @@ const isPending = `predecessor = job.token
           and waiter between waiters[1] and waiters[cardinality(waiters)] and not is_failed`
 
 /**
- * Removes jobs whose outcomes have expired, after passing each outcome on to any dependent jobs, which keep a record of
- * a failure. It processes about `room` dependency links. A job with unprocessed links stays for now, and its `bytes`
- * column stores the last dependent job that was processed.
+ * Removes jobs whose outcomes have expired. It first passes each outcome on to any dependent jobs, so that they keep a
+ * record of a failed dependency.
+ *
+ * `room` is the approximate number of dependency links to process. If a job has more, it isn't removed yet, and its
+ * `bytes` column records the last dependent job that was processed.
  *
  * The caller MUST have locked the `sweep` counter, because two callers could otherwise deadlock on each other's links.
  */
