@@ -102,7 +102,7 @@ t.test('a stream fails if the caller rejects a chunk, even if the stream ends in
   t.strictSame(chunks, [1])
 })
 
-t.test("a stream's idle timeout ignores a stall of the peer if the app sent a message during the stall", async (t) => {
+t.test("a stream doesn't time out if the app's message arrives while the event loop is blocked", async (t) => {
   const { tasks, cancelled, add } = tasksOf(1)
   const task = add({ streams: true })
   // The timer below simulates an incoming message, which is read after the idle timer has fired.

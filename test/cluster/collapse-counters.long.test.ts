@@ -14,7 +14,7 @@ async function collapse(t: Test, ...args: string[]) {
   return { exitCode: await script.ended, stdout: script.stdout, stderr: script.stderr }
 }
 
-t.test('repeated restarts trigger a counter size warning before the limit, and the script clears it', async (t) => {
+t.test('a peer warns as restarts add counter shares, and the script resolves the warning', async (t) => {
   const disks = new Disks(t)
   const run = (act: (peer: Telepathine) => unknown) => disks.run(act, 'a', { maxSharedBytes: 1 << 16 })
   let runs = 0

@@ -65,7 +65,7 @@ for (const [name, sourceOptions, joinerOptions] of [
   })
 }
 
-t.test('compression does not increase how many map entries are applied before change listeners run', async (t) => {
+t.test('compression does not make a joining peer apply map entries in larger batches', async (t) => {
   // Disable stall recovery. A busy machine can cause a stall, after which a peer reads all waiting input in one batch.
   const recovery = stub(StallDetector.prototype, 'recovery').returns(undefined)
   t.teardown(() => recovery.restore())

@@ -169,7 +169,7 @@ t.test('file sharing listeners do not inherit the async context of the request t
   for (const share of shares) await share.close()
 })
 
-t.test('netcluster listeners do not inherit the async context of the request that connected or emitted', async (t) => {
+t.test('netcluster listeners do not inherit the async context of the connecting or emitting code', async (t) => {
   const seen = new Sightings()
   const server = await tenant.run('starter', () => serve(t, { A: {} }))
   const [red, blue] = await Promise.all(['red', 'blue'].map((name) => tenant.run(name, () => on(t, server, 'A'))))

@@ -32,7 +32,7 @@ for (const release of mixedClusterReleases) {
     await restartUnderTraffic(t, release, { counterHandoff: true, restarts, sharesPerRestart: 0 })
   })
 
-  t.test(`without counterHandoff, each restart adds a share per counter with a ${release.version} peer`, async (t) => {
+  t.test(`without counterHandoff, each restart adds a share per counter (${release.version} peer)`, async (t) => {
     await restartUnderTraffic(t, release, { counterHandoff: false, restarts: 3, sharesPerRestart: counterCount })
   })
 }

@@ -111,7 +111,7 @@ t.test('without counterHandoff, each replaced process leaves a counter share beh
   t.equal(sharesOf(deployment.pods[0]!), 5 * 8)
 })
 
-t.test('a peer that repeatedly restarts in place reuses one share for increments made before it rejoins', async (t) => {
+t.test('increments made between a restart and rejoining reuse one counter share across restarts', async (t) => {
   const sim = await start(2)
   const pod = sim.peers[1]!
   pod.counter('views').add()
@@ -178,7 +178,7 @@ t.test('a counter deleted while a peer was down does not regain its value when t
   t.strictSame(sim.peers.map(totalOf), [2, 2])
 })
 
-t.test('short-lived clients that increment one counter and stop before joining add no shares to others', async (t) => {
+t.test('short-lived clients that increment one counter do not add shares to other counters', async (t) => {
   const sim = await start(3)
   const viewAll = (pod: Telepathine) => names(10).map((name) => pod.counter(name).add())
   sim.peers.forEach(viewAll)
@@ -199,7 +199,7 @@ t.test('short-lived clients that increment one counter and stop before joining a
   t.equal(sharesOf(sim.peers[0]!), 3 * 10 + 6)
 })
 
-t.test('an increment to an inherited share survives an earlier deletion by a peer with a fast clock', async (t) => {
+t.test('deleting a counter on a peer with a fast clock does not discard a later increment', async (t) => {
   const sim = await start(2)
   sim.skewClock(0, 60_000)
   sim.peers[1]!.counter('views').add(3)
@@ -213,7 +213,7 @@ t.test('an increment to an inherited share survives an earlier deletion by a pee
   t.strictSame([...sim.peers.map(totalOf), sharesOf(sim.peers[0]!)], [1, 1, 1])
 })
 
-t.test('a share that survives a concurrent deletion keeps the amounts that earlier processes added', async (t) => {
+t.test("an increment concurrent with a counter deletion restores the share's entire subtotal", async (t) => {
   const sim = await start(2)
   sim.peers[1]!.counter('views').add(100)
   await sim.peers[1]!.stop()

@@ -17,7 +17,7 @@ async function pair(t: Test) {
   return { client, server, caller: new Dispatcher(client), worker: new Dispatcher(server) }
 }
 
-t.test('a map write arrives before a later call, even one that is batched with an earlier call', onLinux, async (t) => {
+t.test('a map write arrives before the next call, even if calls are batched', onLinux, async (t) => {
   const { client, server, caller, worker } = await pair(t)
   worker.serve('log', () => {})
   worker.serve('quote', () => server.map('prices').get('tea'))

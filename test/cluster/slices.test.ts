@@ -45,7 +45,7 @@ function largestChange(t: Test, peer: Telepathine, read: () => number): () => nu
   return look
 }
 
-t.test("a restarted peer's old keys vanish immediately, with batched delete events before its new keys", async (t) => {
+t.test("a restarted peer's old keys vanish immediately, and delete events follow in batches", async (t) => {
   const { sim, reader, writer } = await cluster(t)
   for (const key of keys) writer.set(key, 'old')
   await sim.run(1_000)
@@ -96,7 +96,7 @@ t.test('keys and map entries that expire together vanish immediately, and their 
   t.ok(largest() <= sliceSteps, `${largest()} notices in one iteration`)
 })
 
-t.test('a peer omits its shared table checksum from digests while it is still processing a mass expiry', async (t) => {
+t.test('a peer advertises no checksum for its shared maps while many entries are being expired', async (t) => {
   const { sim, reader, writer } = await cluster(t)
   writer.map('m').set('lasting', 1)
   for (const key of keys) writer.map('m').set(key, 1, sim.now() + 5_000)
@@ -284,7 +284,7 @@ t.test('key expiry pauses at stop() and resumes after start(), so that listeners
   t.strictSame([reader.counter('expired').value, map.size, [...reader.map('m').keys()]], [100, 1, ['lasting']])
 })
 
-t.test('if a listener calls stop() during a batch, the other expired keys are reported on restart', async (t) => {
+t.test('if a key:expired listener calls stop(), the remaining expiry events fire after a restart', async (t) => {
   const { sim, writer } = await cluster(t)
   for (const key of keys) writer.set(key, 1, sim.now() + 2_000)
   const expired: string[] = []

@@ -30,7 +30,7 @@ t.test('OptionReader accepts both Ms and MS suffixes without mutating its input'
   })
 })
 
-t.test('OptionReader keeps inherited options and ignores other inherited properties', async (t) => {
+t.test('OptionReader reads known options from the prototype, and ignores unknown ones there', async (t) => {
   const options = Object.assign(Object.create({ signal: 'a', other: 1 }), { drainMs: 1 })
   t.strictSame(strict.read(options), { signal: 'a', drainMS: 1 })
 })
@@ -53,7 +53,7 @@ t.test('OptionReader lists the known options if none resembles the unknown one',
   t.throws(() => strict.read({ abortSignalOfCall: 1 }), { message: /: the nearest known is signal$/ })
 })
 
-t.test('with warnsIn, OptionReader warns once per unknown option and method instead of throwing', async (t) => {
+t.test('with warnsIn set, an unknown option causes one warning per method instead of an error', async (t) => {
   const readers = ['a()', 'b()'].map((warnsIn) => new OptionReader<Sample>(names, { warnsIn }))
   const warnings = await captureWarnings(() => {
     for (const reader of [...readers, ...readers]) {

@@ -67,7 +67,7 @@ const lostJob: Report = {
 }
 const sumOf = (lines: string[]): number => lines.reduce((sum, line) => sum + Number(/(\d+)\)$/.exec(line)?.[1]), 0)
 
-t.test('log messages about lost jobs are rate-limited, but report the full count by the end of shutdown', async (t) => {
+t.test('log messages about lost jobs are rate-limited, but their counts add up to the total', async (t) => {
   const lines: string[] = []
   const sim = new Simulation({ peers: 1, options: { logger: { warn: (line) => lines.push(line), info() {} } } })
   await sim.run(100)

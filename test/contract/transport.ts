@@ -121,7 +121,7 @@ export async function transportContract(make: () => Transport, variant = plain, 
     t.strictSame([...a.all('linkDown'), ...b.all('linkDown')], [])
   })
 
-  await t.test('the linkDown event reports a refused connection when a peer passed to keep() shuts down', async (t) => {
+  await t.test('emits linkDown with "refused" when a peer that was passed to keep() shuts down', async (t) => {
     const [a, b, c] = (await openAll(t, 3)) as [RecordingTransport, RecordingTransport, RecordingTransport]
     a.transport.keep([b.name, c.name])
     await a.until('linkUp', ({ peer }) => peer === b.name)

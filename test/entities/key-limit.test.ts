@@ -12,14 +12,14 @@ function fill(limit: KeyLimit, key: string, most = Infinity): number {
   return count
 }
 
-t.test('fifty keys at their limit still leave room for another key', async (t) => {
+t.test('a new key still gets capacity after fifty keys have each taken as much as they can', async (t) => {
   const limit = new KeyLimit(10_000)
   const counts = Array.from({ length: 51 }, (_, key) => fill(limit, String(key)))
   t.strictSame(counts.slice(0, 2), [10_000, 3_333])
   t.ok(counts.every((count) => count > 0))
 })
 
-t.test('keys with one call each can fill the limit but not exceed it', async (t) => {
+t.test('many keys with one call each can reach the total limit, but not exceed it', async (t) => {
   const limit = new KeyLimit(100)
   for (let key = 0; key < 200; key++) fill(limit, String(key), 1)
   t.equal(limit.total, 100)

@@ -52,7 +52,7 @@ t.test('a host with a different queue or no queue owns no entities, and every ho
   t.strictSame(new Set(owners), new Set([0]))
 })
 
-t.test('a host with a copy of the queue gets no entities', async (t) => {
+t.test("a host that uses a copy of the cluster's queue is assigned no entities", async (t) => {
   const cluster = await Cluster.of(counter, { peers: 1 })
   const peer = cluster.sim.add()
   cluster.queue.of(peer).place = 'another folder'
@@ -98,7 +98,7 @@ t.test('a standby host does not take over during a rolling restart, or after all
   t.equal(await cluster.until(tea.add()), 3)
 })
 
-t.test('a standby host becomes active if all active hosts stop and a new host starts with its queue', async (t) => {
+t.test('a standby host takes over once the active hosts stop and a new host shares its queue', async (t) => {
   const { cluster, sim, tea, other } = await withStandby()
   await cluster.until(Promise.all([cluster.at(0).stop(), cluster.at(1).stop()]))
   cluster.install(sim.add(), other)
@@ -157,7 +157,7 @@ async function withFirstQueue() {
   return { cluster, sim: cluster.sim, tea }
 }
 
-t.test('a stopping host without a queue warns that it drops its states if the other hosts have a queue', async (t) => {
+t.test('a host without a queue warns on shutdown that its states are not copied into the queue', async (t) => {
   const { cluster, tea } = await withFirstQueue()
   t.equal(await cluster.until(tea.read()), 0)
   const warnings = await captureWarnings(() => cluster.until(cluster.at(0).stop()))
@@ -165,7 +165,7 @@ t.test('a stopping host without a queue warns that it drops its states if the ot
   t.equal(warnings.length, 1)
 })
 
-t.test('a host without a queue keeps its states while on standby, even through a queue outage', async (t) => {
+t.test('a standby host without a queue keeps its entity states, even during a queue outage', async (t) => {
   const { cluster, sim, tea } = await withFirstQueue()
   cluster.queue.setFaults({ isAway: true })
   await sim.run(7_000)

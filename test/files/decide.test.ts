@@ -57,7 +57,7 @@ t.test('decideSyncAction() holds its invariants for all combinations of file ver
   t.strictSame([...broken], [])
 })
 
-t.test("a concurrent edit is a conflict, but one derived from the local version via a third peer isn't", async (t) => {
+t.test('a remote edit is a conflict unless its edit history includes the local version', async (t) => {
   const base = { hash: 'x', time: 1, seen: { a: 1 } }
   const disk = { hash: 'x', time: 1, hasNewMode: false }
   const remote = { hash: 'z', time: 3, replaced: 'y' }

@@ -218,7 +218,7 @@ async function withReusedInode(t: Test) {
 
 const onLinux = { skip: process.platform !== 'linux' }
 
-t.test('detects a replaced directory with a reused inode by its mode before any event arrives', onLinux, async (t) => {
+t.test('detects a replaced directory by its changed mode, even if the inode is reused', onLinux, async (t) => {
   const { folder, watch, replace, replaced } = await withReusedInode(t)
   chmodSync(folder, 0o750)
   await watch.checkRoot()

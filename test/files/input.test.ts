@@ -301,7 +301,7 @@ t.test('a new FileInput on the same peer unpublishes files that were deleted whi
   t.strictSame(peer.keys(), ['file:b'])
 })
 
-t.test('if the directory is replaced by an empty one, nothing is unpublished until a file appears in it', async (t) => {
+t.test('if the directory is replaced by an empty one, old files stay published until one is added', async (t) => {
   const home = await emptyFolder(t)
   const folder = join(home, 'volume')
   mkdirSync(folder)
@@ -333,7 +333,7 @@ t.test('reports a subdirectory that is replaced by a symlink, and keeps its file
   await t.resolves(shares(peer, { top: '1' }), 'until the link is deleted')
 })
 
-t.test('removing a symlink that replaced a subdirectory unpublishes its files, even if no files remain', async (t) => {
+t.test('removing a symlink that replaced the only subdirectory unpublishes all of its files', async (t) => {
   const [folder, elsewhere] = [await emptyFolder(t), await emptyFolder(t)]
   mkdirSync(join(folder, 'sub'))
   writeFileSync(join(folder, 'sub/x'), 'x')
@@ -345,7 +345,7 @@ t.test('removing a symlink that replaced a subdirectory unpublishes its files, e
   await t.resolves(shares(peer, {}))
 })
 
-t.test('receivers keep files that an offline sender replaced with symlinks, until those are removed', async (t) => {
+t.test('if files become symlinks while the sender is down, copies stay until the links are removed', async (t) => {
   const [folder, copies] = [await emptyFolder(t), await emptyFolder(t)]
   const files = { top: '1', cert: '2', 'moved/x': '3', 'missing/x': '4' }
   for (const name of ['moved', 'missing']) mkdirSync(join(folder, name))

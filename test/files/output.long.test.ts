@@ -178,7 +178,7 @@ t.test("a FileOutput opened on a running peer applies a stopped sender's deletio
   t.strictSame(await filesOf(to), { b: 'b' })
 })
 
-t.test('if a sender restarts with an empty subdirectory, receivers keep its files until it is removed', async (t) => {
+t.test('receivers keep the files of a subdirectory that was emptied while the sender was down', async (t) => {
   const { from, put, sharer, receiver, has, errors, removed } = await scene(t, { top: '', old: '' })
   for (const name of ['filled/deep', 'removed']) mkdirSync(join(from, name), { recursive: true })
   const kept = { 'filled/deep/x': '', 'filled/y': '', 'removed/x': '' }

@@ -94,7 +94,7 @@ t.test('rejects a file that exceeds a size limit, and keeps the old version', as
   t.strictSame(await filesOf(folder), { a: '0123456789' })
 })
 
-t.test('if two peers publish the same name, writes the newer file, or the older once that is deleted', async (t) => {
+t.test("writes the newer of two peers' files with the same name, and falls back if it is deleted", async (t) => {
   const { a, b, folder } = await writing(t)
   b.set('file:x', file('newer', 20))
   await until(async () => (await filesOf(folder))['x'] === 'newer')
@@ -223,7 +223,7 @@ t.test('recreates a removed output directory, and retries a failed write without
   t.strictSame(errors, ['ERR_DENIED'])
 })
 
-t.test("after a restart, waits 30 s to remove a deleted file if its sender doesn't publish a file list", async (t) => {
+t.test('after a restart, delays removing a deleted file by 30 s if the sender has no file list', async (t) => {
   const { a, reader, output, folder } = await writing(t, {}, (a) => ['x', 'y'].map((n) => a.set(`file:${n}`, file(n))))
   await output.close()
   a.delete('file:x')

@@ -15,7 +15,7 @@ for (const [First, Second, keyPrefix, name, count] of [
   [FileOutput, FileInput, 'file:', '', 0],
   [FileInput, FileInput, 'file:', 'x', 0],
 ] as const) {
-  t.test(`a ${Second.name} on "/${name}" (prefix ${keyPrefix}) after a ${First.name}: ${count} warnings`, async (t) => {
+  t.test(`${count} warnings if ${Second.name} (/${name}, ${keyPrefix}) opens after ${First.name}`, async (t) => {
     const [{ peer }, folder] = [new Peers().add('a'), await emptyFolder(t)]
     writeFileSync(join(folder, 'x'), '')
     const first = await new First(peer, await emptyFolder(t), {}).ready()

@@ -77,7 +77,7 @@ for (const [kind, birthOf] of [
     t.same([...withdrawn], [])
   })
 
-  t.test(`if birthtime is ${kind}, recreating the directory before close() syncs no deletion`, onLinux, async (t) => {
+  t.test(`if birthtime is ${kind}, close() doesn't sync a recreated directory as deleted`, onLinux, async (t) => {
     const { sync, recreate, withdrawn } = await synced(t, birthOf)
     recreate()
     await sync.close()
@@ -102,7 +102,7 @@ t.test("syncs deletions even if it can't write the file that detects a recreated
   t.same([...withdrawn].sort(), Object.keys(files))
 })
 
-t.test('writes a temporary file to detect a recreated directory only if a file is missing', onLinux, async (t) => {
+t.test("doesn't write a probe file to check the directory when no file is missing", onLinux, async (t) => {
   const { folder, other } = await synced(t)
   const names: string[] = []
   const watcher = watch(folder, (_, name) => names.push(String(name)))

@@ -169,7 +169,7 @@ t.test('merges existing directories, keeping the newer version of each file', as
   await until(() => names.every((name) => sharers([a, b], name).length === 1))
 })
 
-t.test('a returning peer merges newer files and applies deletions', async (t) => {
+t.test('a restarted peer syncs the edits and deletions that were made while it was offline', async (t) => {
   const peers = new Peers()
   const a = await side(t, peers, 'a')
   let b = await side(t, peers, 'b')
@@ -396,7 +396,7 @@ t.test('restores the files in a replaced directory, and keeps publishing its cha
   t.ok(b.errors.includes('ERR_STOPPED'), 'and the restored file is reported')
 })
 
-t.test("a joining peer receives a dead peer's files even if its own name sorts first", async (t) => {
+t.test("a joining peer gets a dead peer's files even if the joining peer's name sorts first", async (t) => {
   const clock = useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'], shouldClearNativeTimers: true })
   const steps = setInterval(() => clock.tick(100), 2)
   t.teardown(() => {
@@ -440,7 +440,7 @@ t.test("restores and reports a file that was deleted while FileSync wasn't runni
   t.strictSame(again.errors, ['ERR_STOPPED'])
 })
 
-t.test('a file rolled back while its peer was down wins over the version that the peer published before', async (t) => {
+t.test('rolling back a file while its peer is down overrides the version it published earlier', async (t) => {
   const peers = new Peers()
   const a = await side(t, peers, 'a', (folder) => writeFileSync(join(folder, 'x'), 'broken'))
   const record = a.peer.get('file:x')
@@ -551,7 +551,7 @@ t.test('a journal inside the synced directory is neither published nor overwritt
   t.strictSame([a.errors, a.shared], [['ERR_KEY'], []])
 })
 
-t.test('close() publishes a pending change before it republishes files that other peers already have', async (t) => {
+t.test('close() publishes a pending change first, and then republishes the other files', async (t) => {
   const a = await side(t, new Peers(), 'a', (folder) => writeFileSync(join(folder, 'early'), '1'))
   await until(() => a.shared.length === 1)
   writeFileSync(join(a.folder, 'last'), '2')
@@ -594,7 +594,7 @@ for (const [kind, unseen] of [
     ['an older file', 1_000],
     ['a new name', 0],
   ] as const) {
-    t.test(`a rename onto ${target} wins over an earlier remote ${kind} that arrives after it`, async (t) => {
+    t.test(`renaming a file to ${target} wins over an earlier remote ${kind} that arrives late`, async (t) => {
       const peers = new Peers()
       const a = await side(t, peers, 'a', (folder) => {
         for (const [name, time] of [
@@ -711,7 +711,7 @@ for (const at of ['', 'sub']) {
   }
 }
 
-t.test('a peer that restarts without a file it published gets it back, even if the restart is unnoticed', async (t) => {
+t.test('a file deleted while its publisher is down is restored, even if no peer sees the restart', async (t) => {
   const peers = new Peers()
   const a = await side(t, peers, 'a')
   const b = await side(t, peers, 'b', (folder) => writeFileSync(join(folder, 'x'), 'text'))
@@ -725,7 +725,7 @@ t.test('a peer that restarts without a file it published gets it back, even if t
   await t.resolves(allHave([a, b], { x: 'text' }))
 })
 
-t.test('a swapped-in directory wins despite old timestamps, and swapping back reports a conflict', async (t) => {
+t.test('swapping in a directory syncs its files despite old mtimes; swapping back is a conflict', async (t) => {
   const peers = new Peers()
   const unpack = (folder: string, text: string) => {
     writeFileSync(join(folder, 'x'), text)

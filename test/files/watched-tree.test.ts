@@ -4,7 +4,7 @@ import t from 'tap'
 import { WatchedTree } from '../../lib/files/watched-tree.js'
 import { emptyFolder, swap } from './fixtures/disk.js'
 
-t.test('detectMounts() reports a subdirectory that was swapped without an event, but not after a rescan', async (t) => {
+t.test('detectMounts() reports a silently swapped subdirectory, but not again after a rescan', async (t) => {
   const [root, volume] = [await emptyFolder(t), await emptyFolder(t)]
   for (const name of ['mounted', 'other']) mkdirSync(join(root, name))
   const noticed: string[] = []

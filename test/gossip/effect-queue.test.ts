@@ -35,7 +35,7 @@ t.test('sent messages are counted by traffic class, and take() does not reset th
   })
 })
 
-t.test("a peer's pending delete notices delay the joined notice and later notices about that peer only", async (t) => {
+t.test('pending delete events delay the joined event and later events about the same peer', async (t) => {
   overrideChecks(t, true, { sliceSteps: 1 })
   const effects = new EffectQueue()
   const drained = (): string[] => effects.take().notices.map((notice) => Object.values(notice).join(' '))

@@ -58,7 +58,7 @@ t.test('a peer joins a cluster through its seeds', async (t) => {
     t.ok(cluster.until(() => cluster.isWhole(), 2_000) <= 1_100)
   })
 
-  t.test('a peer emits no notices about its own membership or writes', async (t) => {
+  t.test('a peer emits no events about its own membership or writes', async (t) => {
     const cluster = Cluster.formed(3)
     const [one] = first(cluster)
     one.set('a', '1', 1_000)
@@ -356,7 +356,7 @@ t.test('peers detect when members fail, leave or return', async (t) => {
     for (const peer of cluster.peers) t.same(peer.reported('peer:stop'), [])
   })
 
-  t.test('a suspected peer that responds in time is marked alive again, without a peer:stop notice', async (t) => {
+  t.test('a suspected peer that responds in time is marked alive, with no peer:stop event', async (t) => {
     const cluster = Cluster.formed(6)
     const [suspect, ...others] = first(cluster)
     const isSuspected = (peer: Peer): boolean => peer.gossip.view.peer(suspect.name)?.state === 'suspect'
@@ -476,7 +476,7 @@ t.test('peers detect when members fail, leave or return', async (t) => {
     }
   })
 
-  t.test('events sent under an outdated incarnation number arrive once the sender has raised it', async (t) => {
+  t.test('a peer that restarts with an outdated incarnation number does not lose its events', async (t) => {
     const cluster = new Cluster()
     const other = cluster.add().start(1)
     const old = cluster.add().start(5_000, [other])
@@ -689,7 +689,7 @@ t.test('size limits and backpressure are enforced', async (t) => {
     t.equal(gossip.view.get(nameOf(1), 'äääää', 1_000)?.value.length, 95, 'a replaced value frees its room')
   })
 
-  t.test('set() returns false above sendBudgetBytes, and a drain notice follows', async (t) => {
+  t.test('set() returns false above sendBudgetBytes, and a drain event follows', async (t) => {
     const cluster = Cluster.formed(3, { sendBudgetBytes: 10_000 })
     const [one, other] = first(cluster)
     let count = 0

@@ -71,7 +71,7 @@ t.test('picks a local address that is among the seeds, or else the one that rout
   for (const [name, address, ...given] of cases) t.equal(await search(...given).result(), address, name)
 })
 
-t.test("picks the address that routes to the queue's database if no remote peer is registered there", async (t) => {
+t.test("picks the local address used to reach the queue's database if it lists no remote peers", async (t) => {
   const find = (source: string | undefined, listed: string[], more?: Parameters<typeof search>[1]) => {
     const directory = { peers: async () => listed, localAddress: async () => source }
     const queue = new Queue('postgres://database', { directory } as unknown as Engine)
@@ -85,7 +85,7 @@ t.test("picks the address that routes to the queue's database if no remote peer 
   t.equal(await find('fe80::1%eth0', [], { own: ['fe80::1', '10.0.0.5'] }), '10.0.0.5', 'never a link-local one')
 })
 
-t.test('on a machine with several addresses, waits until the seed name resolves to a peer', async (t) => {
+t.test("on a machine with several addresses, detection waits until the seed's host name resolves", async (t) => {
   const listed: string[] = []
   const { world, result } = search(['peers:9000'], { listed })
   await world.run(20_000)

@@ -2,7 +2,7 @@ import t from 'tap'
 import { toRejectionKind } from '../../lib/common/pure/rejection-cause.js'
 import { inferRejectionCause } from '../../lib/host/custom-rejections.js'
 
-t.test("a custom transport's rejection messages are classified by kind, ignoring names quoted in them", async (t) => {
+t.test("a custom transport's rejection reasons are classified regardless of any names they quote", async (t) => {
   const reasons = {
     cluster: [
       'protocol version 2, not 1',

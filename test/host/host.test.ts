@@ -106,7 +106,7 @@ t.test('start() starts an incarnation and joins through every seed except the pe
   t.strictSame(taken(), [`start 127.0.0.1:9000 ${world.clock.wall()}`, 'join 127.0.0.1:9001'])
 })
 
-t.test('the host updates connections first, then sends messages, then delivers notices', async (t) => {
+t.test('the host updates connections first, then sends messages, then delivers events', async (t) => {
   const { host, effects, taken, never } = scripted()
   effects.notices.push({ kind: 'drain' }, { kind: 'peer:start', peer: 'c:1' })
   effects.sends.push({ to: 'a:1', via: 'stream', parts }, { to: 'b:1', via: 'datagram', parts })
@@ -175,7 +175,7 @@ t.test("a custom transport can reuse a frame's buffer after delivering it", asyn
   t.strictSame(machine.received, Uint8Array.of(0x74, 2))
 })
 
-t.test('no effects are performed when the state machine reports that an input changed nothing', async (t) => {
+t.test('the host sends nothing if the state machine reports that a message changed nothing', async (t) => {
   const { host, effects, machine, taken, never, network } = scripted()
   await host.start(9000, never)
   taken()
@@ -206,7 +206,7 @@ t.test('the host ticks at the planned wake-up time, or immediately if that time 
   t.strictSame(taken(), ['linkUp a:1', 'up a:1', 'tick 500'])
 })
 
-t.test('the wake-up timer skips the full tick while the state machine is in idle mode', async (t) => {
+t.test('the wake-up timer does not call tick() while the state machine is idle', async (t) => {
   const { host, machine, effects, taken, never, world } = scripted()
   machine.wake = 100
   await host.start(9000, never)

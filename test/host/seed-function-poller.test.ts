@@ -93,7 +93,7 @@ t.test('a failing seed function keeps the previous list, and repeated failures a
   }
 })
 
-t.test('a seed function that fails at startup is retried soon, and an empty result founds a new cluster', async (t) => {
+t.test('a peer retries a failing seed function at startup, and founds a cluster if it returns []', async (t) => {
   const world = new World()
   let calls = 0
   const { peer } = watched(world, () => (++calls < 3 ? Promise.reject(new Error('no registry')) : []))
@@ -128,7 +128,7 @@ t.test('blocked TCP is reported for an address that a seed function returns', as
   t.strictSame([...rejections], [`${service.peers[0]!.name} responds over UDP, but TCP does not get through`])
 })
 
-t.test('dead addPeer() addresses share one dial per second, and a peer that comes back is still found', async (t) => {
+t.test('unreachable addPeer() addresses are dialed in turn, one per second, until a peer comes back', async (t) => {
   const world = new World()
   const { peer, dials } = watched(world, [], { forgetAfterMS: 2_000 })
   for (const address of departed) peer.addPeer(address)

@@ -48,7 +48,7 @@ t.setTimeout(8 * timeout)
 
 for (const kind of ['name', 'function']) {
   for (const size of [4, 8, 16, 32]) {
-    t.test(`${size} peers with one seed ${kind} form a cluster within two lookup intervals`, { timeout }, async (t) => {
+    t.test(`${size} peers that share a seed ${kind} converge within two lookup intervals`, { timeout }, async (t) => {
       const splits: number[] = []
       for (let seed = 1; seed <= starts; seed++) if (!(await start(size, kind, seed))) splits.push(seed)
       t.strictSame(splits, [], `no split in ${starts} starts`)

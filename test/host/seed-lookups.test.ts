@@ -91,7 +91,7 @@ t.test('blocked TCP is reported for a seed host name that also resolves to the p
   t.strictSame([...addresses], ['peers:9000 responds over UDP, but TCP does not get through'])
 })
 
-t.test('a peer with a host name treats itself as a seed if the seed name resolves to several addresses', async (t) => {
+t.test('a peer named by host name adds itself to the seeds if a seed resolves to several addresses', async (t) => {
   const listed = (hosts: string[]) =>
     new Promise((resolve) => {
       new SeedLookups({
@@ -135,7 +135,7 @@ t.test('exactly one peer founds the cluster when several start together with a h
   }
 })
 
-t.test('a seed that restarts at a new IP address gets the state while dials to the old address hang', async (t) => {
+t.test('a seed that restarts at a new IP address gets the state, even if dials to the old one hang', async (t) => {
   for (let awayMs = 20_000; awayMs < 25_000; awayMs += 900) {
     const service = new Service(3, 1)
     const [, member, successor] = service.peers.map(({ peer }) => peer)

@@ -75,7 +75,7 @@ t.test('cross-origin requests are rejected', async (t) => {
   }
 })
 
-t.test('origins listed in the pages option are allowed on any port, except for localhost', async (t) => {
+t.test('hosts in the pages option are accepted as origins on any port, except for localhost', async (t) => {
   const guard = new Guard({ ...local, proxyHosts: ['proxy.example', 'localhost'] })
   const host = 'peer.example'
   for (const origin of ['https://proxy.example', 'http://Proxy.example:8080']) {

@@ -29,7 +29,7 @@ t.test("/state can read any peer's keys, and write the keys of the peer that han
   t.match(await ask(a, '/state/a/b', { method: 'DELETE' }), { status: 404 })
 })
 
-t.test('/events sends events, and streams both local and remote events', async (t) => {
+t.test('POST /events publishes an event, and GET /events streams local and remote events', async (t) => {
   const a = await served(t)
   const b = await served(t, {}, [a.name])
   const events = follow(t, b, '/events?hear=order:*&know=**', 'application/x-ndjson')
@@ -225,7 +225,7 @@ t.test('a draining peer is not ready, but serves requests until it stops', async
   t.throws(() => peer.stop({ drainMS: -1 }), { code: 'ERR_OPTION' })
 })
 
-t.test("/state numbers a peer's first key as version 2, regardless of the library's internal writes", async (t) => {
+t.test("/state reports version 2 for a peer's first key, regardless of internal writes", async (t) => {
   const peer = await served(t)
   peer.set('first', 1)
   peer.set('second', 2)

@@ -45,7 +45,7 @@ await scenario(
 t.jobs = 4
 
 scenario(
-  'a lone pod recovers after two pods with a wrong network key make it unready',
+  'a lone pod becomes ready again after being rejected by two pods with the wrong network key',
   { namespace: 'outvoted', manifest: manifests.single },
   async (t, app) => {
     const healthy = app.running[0]!

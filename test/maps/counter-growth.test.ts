@@ -108,7 +108,7 @@ for (const counterHandoff of [false, true]) {
     t.ok(cluster.warnings.every((line) => remedies.test(line)))
   })
 
-  t.test(`a process that stops before joining still warns (counterHandoff: ${counterHandoff})`, async (t) => {
+  t.test(`a process that stops before joining logs the warning (counterHandoff: ${counterHandoff})`, async (t) => {
     const { sim, warnings } = await start(2, { counterHandoff, persistShared: 'data' })
     await Promise.all(sim.peers.map((peer) => peer.stop()))
     let runs = 0
@@ -124,7 +124,7 @@ for (const counterHandoff of [false, true]) {
   })
 }
 
-t.test('with counterHandoff, the warning says when this process called add() before joining', async (t) => {
+t.test('with counterHandoff, the warning points out that add() was called before joining', async (t) => {
   const cluster = await start(2, { counterHandoff: true })
   await restartUntilWarned(cluster, { addsAt: 'ready' })
   const own = cluster.warnings.filter((line) => line.includes(`${cluster.sim.peers[1]!.name}:`))
@@ -140,7 +140,7 @@ t.test('with counterHandoff, the warning suggests other causes if add() was call
     t.match(line, /although counterHandoff is on: .*exit without stop\(\).*shared\.md\)/)
 })
 
-t.test('a constant number of shares causes a warning once maps push usage to half of maxSharedBytes', async (t) => {
+t.test('existing shares cause a warning once map data brings usage to half of maxSharedBytes', async (t) => {
   const { sim, warnings } = await start(8)
   for (const peer of sim.peers) addToAll(peer)
   await sim.run(checkMs)
@@ -161,7 +161,7 @@ t.test('with counterHandoff, a lone short-lived process logs the warning as soon
   t.equal(runs, 8)
 })
 
-t.test('the warning is logged once, but counted as a problem until the shares are deleted', async (t) => {
+t.test('the warning is logged once, but the problem is recorded until the shares are deleted', async (t) => {
   const { sim, warnings } = await start(2)
   const peer = sim.peers[0]!
   const counted = sinon.spy(getPeerPort(peer).problems, 'recordReport')

@@ -167,7 +167,7 @@ t.test("a map's storage is freed when its last tombstone expires, and existing r
   await world.stop()
 })
 
-t.test('a write outranks an expired tombstone from a clock years ahead, even after the map is freed', async (t) => {
+t.test('a write gets a later timestamp than an expired tombstone, even one dated years ahead', async (t) => {
   const world = new World()
   const [peer] = (await world.cluster(1)) as [Telepathine]
   const ahead = world.peer(0, [peer.name], { clock: { ...world.clock, wall: () => world.clock.wall() + 1e11 } })

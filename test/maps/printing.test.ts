@@ -52,7 +52,7 @@ t.test('inspect() respects the depth option, as it does for a Map', async (t) =>
   t.match(inspect({ map }, { depth: null }), '{ a: { b: 1 } }')
 })
 
-t.test('inspect() does not throw for a proxy, derived object or prototype of a shared object', async (t) => {
+t.test('inspect() does not throw on a proxy, Object.create() child or prototype of a shared object', async (t) => {
   const peer = new World().peer()
   for (const each of [peer.map('m'), peer.counter('c'), peer.presence('p')]) {
     for (const other of [new Proxy(each, {}), Object.create(each), Object.getPrototypeOf(each)]) {

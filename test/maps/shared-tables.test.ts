@@ -93,7 +93,7 @@ t.test("the earliest of several concurrent setDefault() calls wins, according to
   t.strictSame(read(), ['b'])
 })
 
-t.test('peers converge if a peer sets different same-length defaults before and after a restart', async (t) => {
+t.test('peers converge if setDefault() sets different values of equal length across a restart', async (t) => {
   const { sim, of, read } = await cluster(3)
   of(0).delete('key')
   await sim.run(1_000)
@@ -155,7 +155,7 @@ for (const [kind, perMs, write] of [
   ['expiring', 15, (map, now) => map.set('key', 'hot', now + dayMs)],
   ['deleted', 15, (map) => [map.set('key', 'hot'), map.delete('key')]],
 ] satisfies [string, number, (map: SharedMap, now: number) => unknown][]) {
-  t.test(`${kind} keys that are written ${perMs} times per millisecond lose to a later write`, async (t) => {
+  t.test(`a later write wins over ${perMs} writes per millisecond to the same key (${kind})`, async (t) => {
     const { sim, of, read } = await cluster(2)
     sim.partition([0], [1])
     for (let ms = 0; ms < 5; ms++) {
@@ -168,7 +168,7 @@ for (const [kind, perMs, write] of [
   })
 }
 
-t.test('when timestamps tie, a deletion wins, then the longer value, then the value with higher bytes', async (t) => {
+t.test('timestamp ties go to a deletion, then to the longer value, then by byte order', async (t) => {
   const { sim, of, read } = await cluster(3)
   sim.skewClock(2, 400 * dayMs)
   for (const [winner, loser] of [

@@ -183,7 +183,7 @@ t.test('at most 64 services or apps get their own label value, and names may con
   t.equal(valueOf(found, 'app_failures_total', { app: '_other' }), 136)
 })
 
-t.test('the counters for losses, warnings, known services and apps are exported as 0 before any event', async (t) => {
+t.test('loss, warning, call and app failure counters are exported as 0 before their first event', async (t) => {
   const crew = await Crew.of(2)
   crew.work(1).serve('mail', (isBad: boolean) => {
     if (isBad) throw new Error('no such mailbox')
@@ -233,7 +233,7 @@ t.test('losses_total also exports error codes that have no predefined series', a
   t.equal(valueOf(await exposed(everything(crew.peer(0))), 'losses_total', { what: 'files', code: 'ERR_PORT' }), 3)
 })
 
-t.test('services that have been called take priority over unused ones for the 64 label values', async (t) => {
+t.test('at the limit of 64 service labels, called services take priority over unused ones', async (t) => {
   const crew = await Crew.of(2)
   for (let i = 0; i < 100; i++) crew.work(1).serve(`service ${i}`, () => i)
   await crew.sim.run(100)

@@ -257,7 +257,7 @@ t.test('an exception in an action is reported in the result and to on_exception'
   t.strictSame((await cluster.answer('/careful/list')).results, { [name]: [1, 2, 3] })
 })
 
-t.test('delivers intermediate results by key before the final result', async (t) => {
+t.test('passes intermediate results to the handler for their key before the final result', async (t) => {
   const cluster = await SimulatedAgents.of(1)
   const told: unknown[][] = []
   const { results, job } = await cluster.answer('/mock/yields', '', {

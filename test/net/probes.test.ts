@@ -81,7 +81,7 @@ t.test('a closed probe connection is ignored if the probing process stalled past
   t.ok(await transport.mayRun(late.name))
 })
 
-t.test('a peer that drops probes at its connection limit is not declared dead if known to be alive', async (t) => {
+t.test('a peer known to be alive is not declared dead when its connection limit rejects probes', async (t) => {
   const { transport } = await openTransport(t, patient)
   const [full, connected] = [await openTransport(t, { maxInbound: 0 }), await openTransport(t, { maxInbound: 1 })]
   t.ok(await transport.mayRun(full.name, () => true))

@@ -256,7 +256,7 @@ t.test('when two peers connect to each other simultaneously, both keep the same 
   }
 })
 
-long('random sends to several addresses of one peer deliver each frame once and leave one connection', async (t) => {
+long('frames sent to different addresses of one peer arrive once, and only one connection remains', async (t) => {
   const random = seededRandom(1)
   for (let round = 0; round < 40; round++) {
     const pair = [await openTransport(t), await openTransport(t)]

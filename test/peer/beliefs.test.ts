@@ -267,7 +267,7 @@ long('a deletion survives a partition of under 24 hours, but a longer one undoes
   }
 })
 
-t.test('a peer that uses believe() warns when it restarts after 25 hours, and gets no duplicate events', async (t) => {
+t.test('a peer that uses believe() warns after 25 hours offline, and gets no duplicate events', async (t) => {
   const sim = new Simulation({ peers: 2, options: { heartbeatIntervalMS: 60_000, gossipIntervalMS: 120_000 } })
   const [a, b] = sim.peers as [Telepathine, Telepathine]
   b.believe('mode')

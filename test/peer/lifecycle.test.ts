@@ -5,7 +5,7 @@ import { Simulation } from '../../simulation/simulation.js'
 import { Script, scriptFile, entryPointUrl } from '../fixtures/script.js'
 import { MemoryTransport, World } from '../fixtures/world.js'
 
-t.test('a restarted peer keeps running if an earlier stop({ drainMS }) was cut short by a second stop()', async (t) => {
+t.test('an interrupted stop({ drainMS }) does not shut the peer down after it has restarted', async (t) => {
   const sim = new Simulation({ peers: 2 })
   await sim.run(2_000)
   const [peer, other] = sim.peers as [Telepathine, Telepathine]

@@ -43,7 +43,7 @@ for (const [name, code] of Object.entries({
   'the start': `peer.say('c')`,
   'the join': `await peer.ready(); peer.say('c'); await new Promise(setImmediate)`,
 })) {
-  t.test(`warns if the process exits while an unsent event is still waiting for ${name} of its peer`, async (t) => {
+  t.test(`warns if the process exits with an event that cannot be sent before ${name} of its peer`, async (t) => {
     t.match((await runCommand(t, code)).stderr, /ERR_STOPPED.*is exiting before .* has sent all its events; await/)
   })
 }

@@ -112,7 +112,7 @@ t.test('publish() resolves with a warning if the message cannot be sent within 5
   t.match(warnings, [/has not sent a published message to all peers within 5000 ms/])
 })
 
-t.test('the onGap() listener is called when a publisher that was cut off by a partition is forgotten', async (t) => {
+t.test('onGap() fires when the subscriber forgets a publisher that crashed during a partition', async (t) => {
   const { sim, a, b } = await cluster({ forgetAfterMS: 60_000 })
   let [gaps, gapsBefore] = [0, -1]
   pubsub(b).onGap(() => gaps++)

@@ -75,7 +75,7 @@ t.test('the error message for an untrusted server certificate', { skip }, async 
     t.match(await failure(`'${url}'`, 'tls.rootCertificates', system), blame, "the system's store")
   })
 
-  await t.test('does not mention setDefaultCACertificates if the cause is something else', async (t) => {
+  await t.test('does not mention setDefaultCACertificates if the default CA list is not the cause', async (t) => {
     const plain = /^ERR_QUEUE PostgreSQL: (?!.*setDefaultCACertificates).*certificate/
     t.match(await failure(`'${url}'`, undefined, {}), plain, 'no list')
     t.match(await failure(`'${url}'`, undefined, openssl), plain, "no list, and OpenSSL's store")

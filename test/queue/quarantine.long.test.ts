@@ -98,7 +98,7 @@ t.test('quarantined jobs on PostgreSQL', { skip: noPostgres ?? false }, async (t
     t.strictSame(tokensOf(received), ['c', 'a'])
   })
 
-  await t.test('handler errors, a graceful shutdown or one lost worker do not quarantine a job', async (t) => {
+  await t.test('a job is not quarantined after handler errors, a graceful shutdown or a single crash', async (t) => {
     const { schema } = await afterCrashes(t, [job('a'), job('b')], 1)
     const stopping = await worker(t, schema)
     await stopping.got(2)

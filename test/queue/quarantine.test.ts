@@ -159,7 +159,7 @@ t.test('handler errors and a graceful shutdown do not count toward quarantine', 
   t.equal(begun.length, 3)
 })
 
-t.test('a job that lost two workers is quarantined, even if its handler threw in between', async (t) => {
+t.test('a job is quarantined after two worker crashes, even if its handler threw in between', async (t) => {
   const { sim, restart, begun, serve } = await afterCrashes(jobsOf(3, { backoff: 1 }), 1)
   restart(1).serve('a', (_, { attempt }) => (attempt < 3 ? Promise.reject(new Error('no')) : forEver()), {
     durable: true,

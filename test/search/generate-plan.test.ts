@@ -94,7 +94,7 @@ t.test('during a 60-day wait, at most two configured seeds are unreachable, even
   t.ok(runs.filter(({ hasEnded }) => hasEnded).length >= 10)
 })
 
-t.test('in a mixed cluster, only peers of older releases are exempt from sustained faults', async (t) => {
+t.test('in a mixed cluster, long-lasting network faults are applied only to current peers', async (t) => {
   const start = { op: 'start', seeds: 'name', profile: 0, listens: true } as const
   const starts: Step[] = [
     { ...start, machine: 0, release: 0 },

@@ -23,7 +23,7 @@ t.test('the randomized search of entities finds no violations with fixed random 
   t.match(output, /^checks: .*\brecovers [1-9]/m)
 })
 
-t.test('a run passes if it hits the known issue with entity listeners, and the occurrence is counted', async (t) => {
+t.test('an entity event gap caused by refused connections is counted, but is not a violation', async (t) => {
   const { code, output } = await search(t, '--entities', '--seed', '1798770368')
   t.equal(code, 0, output)
   t.match(output, /^faults: .*\bgap:refuse 1\b/m)

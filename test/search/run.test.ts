@@ -56,7 +56,7 @@ t.test('a plan with certificates uses signed logs, and produces the same trace o
   t.ok(tally.count('thresholds', 'maxSignedBatch') > 0)
 })
 
-t.test("a replacement peer reuses a counter's writer ID, and old releases run without counterHandoff", async (t) => {
+t.test("a replacement peer reuses a counter's writer ID, and old releases still run the same plan", async (t) => {
   const start = { op: 'start', seeds: [0], profile: 0, listens: true, counterHandoff: true, release: 0 } as const
   const steps = [1, 2].flatMap((machine): Step[] => [
     { ...start, machine },

@@ -22,7 +22,7 @@ t.test('each known issue has a regression plan', async (t) => {
 })
 
 for (const name of kept) {
-  t.test(`${name} ${name in knownIssues ? 'still occurs, and its switch avoids it' : 'stays fixed'}`, async (t) => {
+  t.test(`bug ${name} ${name in knownIssues ? 'still occurs unless it is excluded' : 'stays fixed'}`, async (t) => {
     t.strictSame(await broken(name, getBugSwitchNames(false)), [])
     if (!(name in knownIssues)) return
     const { rule } = await readPlan(join(folder, `${name}.json`))

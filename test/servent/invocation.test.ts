@@ -196,7 +196,7 @@ t.test('expose() rejects an invalid name or value', async (t) => {
   t.throws(() => servent.expose('a', null as never), { code: 'ERR_OPTION' })
 })
 
-t.test('malformed requests resolve or reject without disrupting the servent that receives them', async (t) => {
+t.test("malformed requests don't hang or disrupt the servent that receives them", async (t) => {
   const { nodes } = await pair()
   const work = new Dispatcher(nodes.telepathine(0))
   for (const servent of nodes.servents) servent.on('error', (error) => t.fail(error.message))

@@ -30,7 +30,7 @@ t.test("a node that isn't listening runs its jobs locally and asynchronously", a
   t.strictSame(job.missing, [])
 })
 
-t.test('a local job emits failures as Errors, and ends without data if its worker has no function', async (t) => {
+t.test('a local job emits failures as Errors, and returns no data if there is no worker function', async (t) => {
   const servent = new Servent()
   const words = servent.createWorker('word', (word: string, callback: WorkerCallback) => callback(word))
   t.match(await toEnd(words.distribute().run('x')), [{ name: 'Error', message: 'x' }, 'end'])

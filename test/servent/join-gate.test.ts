@@ -49,7 +49,7 @@ for (const isListening of [false, true]) {
   })
 }
 
-t.test('a job reports an unresponsive connect() address in job.missing, and still ends at its timeout', async (t) => {
+t.test('a job times out on schedule, and lists an unresponsive connect() address in job.missing', async (t) => {
   const nodes = await Nodes.of(1)
   const worker = nodes.servent(0).connect(1, '10.9.9.9').createWorker('echo', echo)
   const missing = [{ peer: '10.9.9.9:1', reason: 'ERR_TIMEOUT' }]

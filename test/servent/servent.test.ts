@@ -180,7 +180,7 @@ t.test('a job emits a data event even for a falsy response', async (t) => {
   }
 })
 
-t.test("a job doesn't wait for nodes that lack the worker or have no function for it", async (t) => {
+t.test("a job doesn't wait for nodes that haven't registered a worker function under its name", async (t) => {
   const nodes = await Nodes.of(4)
   nodes.servent(0).createWorker('some', echo)
   nodes.servent(1).createWorker('some', echo)
@@ -191,7 +191,7 @@ t.test("a job doesn't wait for nodes that lack the worker or have no function fo
   t.ok(endMs < 20, String(endMs))
 })
 
-t.test('a job ends even if no node has a function for its worker', async (t) => {
+t.test('a job ends even if no node has registered a worker function under its name', async (t) => {
   const nodes = await Nodes.of(2)
   const { events } = await nodes.run(nodes.servent(0).createWorker('none'), 100)
   t.strictSame(events, ['start', 'end'])
@@ -321,7 +321,7 @@ t.test("a job emits an error for a result that can't be serialized", async (t) =
   t.match(errors[0], { code: 'ERR_VALUE' })
 })
 
-t.test("close() ends the servent's own jobs, and stops other servents' jobs from waiting for it", async (t) => {
+t.test("close() ends a servent's own jobs, and other servents stop waiting for its responses", async (t) => {
   const nodes = await Nodes.of(3)
   const worker = nodes.workers<[]>('slow', (index) => (callback) => index === 0 && callback(null, index))
   const own = worker.distribute()
@@ -540,7 +540,7 @@ t.test('removePeer() makes a servent ignore a peer until addPeer() is called', a
   t.strictSame(nodes.counts(), [1, 2, 2])
 })
 
-t.test('createWorker() throws if a function is already registered for the name and another is passed', async (t) => {
+t.test('createWorker() throws if a second function is registered under the same name', async (t) => {
   const servent = new Servent()
   servent.createWorker('a', echo)
   t.throws(() => servent.createWorker('a', echo), { code: 'ERR_BUSY' })

@@ -256,7 +256,7 @@ t.test('a key that was set before its peer started or restarted expires without 
   t.strictSame(sim.violations, [])
 })
 
-t.test('the invariant checks do not list all keys on every expiry, and accept a key set to undefined', async (t) => {
+t.test('the invariant checks rarely list all keys while keys expire, and allow undefined values', async (t) => {
   const sim = new Simulation({ peers: 2 })
   const [observer, owner] = sim.peers as [Telepathine, Telepathine]
   owner.set('empty', undefined)

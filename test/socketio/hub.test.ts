@@ -252,7 +252,7 @@ t.test('a message reaches a newly opened namespace, but not peers in another Soc
   t.ok(received.bytes - before < 1_000)
 })
 
-t.test("a message buffered while its peer is joining doesn't reach a peer that starts afterwards", async (t) => {
+t.test("a message buffered during a join isn't delivered to a peer that starts later", async (t) => {
   const [sim] = await setup(1)
   sim.crash(0)
   const early = new Listener(sim.add(), 'early')
@@ -282,7 +282,7 @@ t.test('peer.stop() waits to deliver messages to a stalled peer, and warns if it
   t.equal(warnings.length, 1)
 })
 
-t.test('if a closed server sends many messages in one tick, others see it rejoin and leave only once', async (t) => {
+t.test('a burst of messages from a closed server makes it rejoin and leave only once', async (t) => {
   const [sim, [closed, other]] = await setup(2)
   closed!.hub.close(closed!)
   closed!.publish(100)

@@ -76,7 +76,7 @@ t.test('stops buffering for a peer that never acknowledges, to bound memory use'
   t.equal(frameHeaderBytes, writeHeader({ sender: 1, receiver: 1, acknowledged: 0, first: 0 }).length)
 })
 
-t.test('buffered messages survive reordered frames, but are dropped if the other peer has forgotten this one', (t) => {
+t.test('buffered messages survive frame reordering, but are dropped if the remote peer resets', (t) => {
   const { peer } = setup()
   const [start, second] = [
     splitIntoParts(encodeMessage([HubMessageKind.servers, []]), 'start'),

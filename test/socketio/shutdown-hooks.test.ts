@@ -56,7 +56,7 @@ t.test("a shutdown doesn't warn about a packet for one of the server's own clien
 })
 
 for (const emits of [false, true]) {
-  t.test(`a shutdown warns about an unreachable server only if it missed a packet (emitted: ${emits})`, async (t) => {
+  t.test(`a shutdown warns only if a stalled server missed a packet (packet sent: ${emits})`, async (t) => {
     const { sim, peer, io, others } = await setUp(2, { connectionStateRecovery: {} })
     others[0].of('/chat')
     await sim.run(1_000)

@@ -478,7 +478,7 @@ t.test('withdrawing a service fails any calls that are unfinished when the grace
   t.match(waiting && (await crew.settles(waiting)).error, { code: 'ERR_DRAINING', maybeExecuted: false })
 })
 
-t.test('calls queued on a stopping worker fail with ERR_DRAINING, even if its departure is seen first', async (t) => {
+t.test('calls queued on a stopping worker fail with ERR_DRAINING, regardless of message order', async (t) => {
   const codes: unknown[] = []
   for (let seed = 1; seed <= 10; seed++) {
     const world = new World(seed, 6)
@@ -608,7 +608,7 @@ t.test('a call with the probe option goes to the least busy of the probed worker
   t.ok(held.every(({ isSettled }) => isSettled))
 })
 
-t.test('the probe option is skipped for a single worker, and does not hang on stalled or dead workers', async (t) => {
+t.test('probing is skipped if there is only one worker, and does not hang on stalled or dead ones', async (t) => {
   const crew = await Crew.of(4)
   crew.work(1).serve('a', () => 1)
   await crew.sim.run(100)

@@ -9,7 +9,7 @@ async function start(t: Test, options: TelepathineOptions = {}): Promise<PeerPor
   return getPeerPort(peer)
 }
 
-t.test("detects when connecting to a peer's loopback address might reach a different socket", async (t) => {
+t.test("detects when a peer's loopback address might lead to a socket other than that peer's", async (t) => {
   const [own, neighbour] = [await start(t), await start(t)]
   const elsewhere = await start(t, { address: '127.0.0.2', bind: '127.0.0.1' })
   t.equal(listenerId(neighbour), listenerId(own))

@@ -17,7 +17,7 @@ function faultyStep(): never {
   throw new RangeError('two\nlines\u001b[2J', { cause: new TypeError('inner') })
 }
 
-t.test('logs the stack trace of a failed request, push or job on one line, and exposes it nowhere else', async (t) => {
+t.test("a handler's stack trace is logged on one line, but is not exposed in errors or diagnostics", async (t) => {
   const { lines, logger } = recording()
   const { peer, work } = await queued(t, { logger })
   work.serve('mail', faultyStep, { durable: true })

@@ -65,7 +65,7 @@ function said<N extends keyof DiagnosticMessages>(t: Test, name: N): DiagnosticM
   return seen
 }
 
-t.test("the caller and the worker each publish a call's tracing channel events with one shared message", async (t) => {
+t.test('the caller and the worker both publish tracing channel events for a call', async (t) => {
   const crew = await Crew.of(2)
   crew.work(1).serve('double', async (n: number) => {
     if (n < 0) throw new RangeError('too small')

@@ -44,7 +44,7 @@ for (const [timers, install] of Object.entries({ fake, 'wrapped fake': `${fake};
   })
 }
 
-t.test('with a wrapped setTimeout, stop() waits to notify callers even if the worker was never called', async (t) => {
+t.test('with setTimeout wrapped, stop() notifies other peers even if the worker was never called', async (t) => {
   const steps = `${wrap}
     await work.stop()
     console.log(caller.workers('slow').length)`

@@ -91,7 +91,7 @@ const stopsAfterWithdrawal: Record<string, Stop> = {
   },
 }
 
-t.test('withdrawing a service delays neither work.stop() nor a much later graceful shutdown', async (t) => {
+t.test('an earlier service withdrawal does not slow down work.stop() or a later peer.stop()', async (t) => {
   const durations: number[] = []
   for (const withdraws of [true, false]) {
     const { sim, peer, work } = await setUp(2)

@@ -110,7 +110,7 @@ t.test('a rollback skips failed versions, even when it is sent to a peer that ju
   t.strictSame([await answerOf(a), await answerOf(b)], ['1', '1'])
 })
 
-t.test('a deploy via a newly joined peer gets the next version number, even if the last one never ran', async (t) => {
+t.test('a deploy via a new peer gets the next version number, even if the last version never ran', async (t) => {
   const a = await hosted(t, trusting)
   const source = await tempFolder(t)
   await writeFiles(source, { 'w.js': good('old') })
@@ -121,7 +121,7 @@ t.test('a deploy via a newly joined peer gets the next version number, even if t
   t.match(await deploy(t, b, good('new')), /as version 20260102\n[^]*runs on 2 of 2 peers/)
 })
 
-t.test('an app deployed with --peers 1 fails over if its peer and the peer that got the upload stop', async (t) => {
+t.test('an app with --peers 1 fails over to a third peer if its host and the upload target stop', async (t) => {
   const a = await hosted(t, trusting)
   const all = [a, await joining(t, a), await joining(t, a)]
   const ranked = rankPeers(

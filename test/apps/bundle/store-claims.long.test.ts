@@ -99,7 +99,7 @@ for (const name of ['short', 'long'.repeat(40)]) {
     t.strictSame(held(), [false, false])
   })
 
-  t.test(`removes a socket that release 1.5.0 left before a reboot, ${where}`, onLinux, async (t) => {
+  t.test(`removes a stale 1.5.0 socket file after a reboot, ${where}`, onLinux, async (t) => {
     const store = join(await tempFolder(t), name)
     const { folder, kill } = await hostIn(t, store, sources.released)
     await kill()

@@ -127,7 +127,7 @@ for (const [leftover, code, limitMs] of [
   ['a timer that outlasts its deadline', `setTimeout(() => process.send('idle'), 20_000)`, 500],
   ['a promise that never settles', 'new Promise(() => {})', 500],
 ] as const) {
-  t.test(`with concurrency 1, a queued task gets its response even if it leaves ${leftover}`, async (t) => {
+  t.test(`with concurrency 1, a task gets its response even if the app leaves ${leftover}`, async (t) => {
     const { ask } = await running(
       t,
       `const queue = []
@@ -255,7 +255,7 @@ t.test('a task that leaves a timer or connection open gets its response while an
   t.strictSame(await Promise.all(ids.map((id) => ask(id))), ids)
 })
 
-t.test('streams are delivered in full while the app never responds to another task', async (t) => {
+t.test('streams are delivered in full even if another task never gets a response', async (t) => {
   const { ask } = await running(
     t,
     `process.on('message', (id) => {
@@ -274,7 +274,7 @@ t.test('streams are delivered in full while the app never responds to another ta
 })
 
 for (const concurrency of [1, 32]) {
-  t.test(`with concurrency ${concurrency}, broadcasts messages from timers that outlive their task`, async (t) => {
+  t.test(`with concurrency ${concurrency}, messages sent after a task has finished are broadcast`, async (t) => {
     const { ask, news } = await running(
       t,
       `const tick = { n: 0 }

@@ -101,13 +101,13 @@ for (const [form, program, file] of [
   ['an ES module', `export default ${double}; export const telepathine = 'handler'`, 'w.mjs'],
   ['CommonJS', `module.exports = ${double}; module.exports.telepathine = 'handler'`, 'w.cjs'],
 ] as const) {
-  t.test(`uses an export declared as the handler in ${form}, despite open handles and a listener`, async (t) => {
+  t.test(`a declared handler in ${form} is used even if there are open handles and a listener`, async (t) => {
     const { ask } = await running(t, `setInterval(() => {}, 1000); ${listen}; ${program}`, {}, file)
     t.equal(await ask(1), 2)
   })
 }
 
-t.test('restarts an app that exits after its once() listener has run, instead of calling its export', async (t) => {
+t.test('restarts an app that exits after a once() listener, and never calls its exported function', async (t) => {
   const program = `module.exports = (n) => 'export'; process.once('message', () => process.send('listener'))`
   const { ask, runner } = await running(t, program)
   const { pid } = runner
@@ -116,7 +116,7 @@ t.test('restarts an app that exits after its once() listener has run, instead of
   t.equal(await ask(0), 'listener')
 })
 
-t.test('if an app has open handles, its export gets no tasks until it is declared a handler', async (t) => {
+t.test('an app with open handles gets no tasks unless its export is declared as the handler', async (t) => {
   const { runner, printed } = await running(t, `setInterval(() => {}, 1000); exports.default = function work(n) {}`)
   t.notOk(runner.acceptsTasks)
   t.match([runner.notice, ...printed], [/telepathine = 'handler'/, /telepathine = 'handler'/])
@@ -133,7 +133,7 @@ for (const [what, program, message] of [
   })
 }
 
-t.test("treats an app that starts a thread as outdated, because the thread's modules are unknown", async (t) => {
+t.test("isOutdated() is true once an app starts a thread, whose loaded modules can't be tracked", async (t) => {
   const { ask, runner } = await running(
     t,
     `module.exports = () => void new (require('worker_threads').Worker)('', { eval: true })`,

@@ -275,7 +275,7 @@ t.test('restarts an app whose off-heap memory exceeds the limit', { skip: proces
   t.match(await runner.run({}, task()), { pid: /\d+/ }, 'and comes back')
 })
 
-t.test('forwards 64 KiB output lines, but ignores an EADDRINUSE at the end of such a line', async (t) => {
+t.test("forwards a 64 KiB output line, and doesn't treat a trailing EADDRINUSE as a port conflict", async (t) => {
   const line = ' EADDRINUSE'.padStart(65_536, 'x')
   const app = await tempFolder(t)
   await writeFile(join(app, 'logs.mjs'), `console.log('${line}'); console.error('${line}'); setInterval(() => {}, 1e6)`)

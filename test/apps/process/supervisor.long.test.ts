@@ -78,7 +78,7 @@ for (const [kind, file, program, error] of [
   })
 }
 
-t.test('with no old version running, a handler that gets no tasks fails only if replacesWorker is set', async (t) => {
+t.test('if nothing is running, a version that accepts no tasks fails only with replacesWorker set', async (t) => {
   const { slot, stands } = await slotFor(t, { 2: idle }, { clock: impatient, waitForTurn: async () => true })
   slot.applyCommand(order({ hash: '2', replacesWorker: true }), { isChosen: true })
   await stands(({ state }) => state === 'running' || state === 'failed')
@@ -143,7 +143,7 @@ t.test("the app's status has a notice if its exported function isn't being used 
 })
 
 for (const type of ['commonjs', 'module']) {
-  t.test(`starting a running ${type} app restarts it only if a package in a parent directory changed`, async (t) => {
+  t.test(`starting a running ${type} app again restarts it only if a dependency has changed`, async (t) => {
     const head = type === 'module' ? "import tag from 'tag/index.js'" : "const tag = require('tag')"
     const program = `${head}; process.on('message', () => process.send({ tag, pid: process.pid }))`
     const { slot, stands, ask, folder } = await slotFor(t, { own: program })

@@ -27,7 +27,7 @@ t.test('no other peer starts a version that failed on the first one', async (t) 
   t.strictSame(turn('a', { a: failed }), { kind: 'first' }, 'it may try again itself')
 })
 
-t.test('the next peer tries a version if the first peer fails without having run it', async (t) => {
+t.test('the next peer tries a version if the first peer fails before it can start that version', async (t) => {
   const unable = at('failed', { error: 'takes no code' })
   t.strictSame(turn('b', { a: unable }), { kind: 'first' })
   t.strictSame(turn('c', { a: unable }), { kind: 'wait' })

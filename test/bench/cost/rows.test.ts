@@ -6,7 +6,7 @@ import { workloads } from '../../../bench/cost/workloads.js'
 
 const against100 = (...present: Counts[]) => compareCosts({ released: [{ bytes: 100 }], present }, { bytes: 1.05 })
 
-t.test('a cost metric passes only if its mean ratio to the released version is within the limit', async (t) => {
+t.test("a cost metric fails if its mean exceeds the released version's by more than the limit", async (t) => {
   t.strictSame(against100({ bytes: 100 }, { bytes: 110 }), [
     { quantity: 'bytes', released: '100', present: '105 (100–110)', ratio: 1.05, ceiling: 1.05, passes: true },
   ])

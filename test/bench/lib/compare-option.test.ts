@@ -1,7 +1,7 @@
 import t from 'tap'
 import { compareOption } from '../../../bench/lib/compare-option.js'
 
-t.test('alternates runs with and without the option, and compares other systems only with the former', async (t) => {
+t.test('alternates runs with the option on and off, and compares other systems only with it on', async (t) => {
   const order: boolean[] = []
   async function measure(withOption: boolean) {
     order.push(withOption)

@@ -4,12 +4,12 @@ import { longestStall } from '../../../bench/lib/stall-monitor.js'
 
 const span = (startTime: number, duration: number, cpuMs = NaN) => ({ startTime, duration, cpuMs })
 
-t.test('a stall excludes the CPU time of a long GC pause, regardless of when the thread was descheduled', async (t) => {
+t.test('the CPU time of a long GC pause is subtracted from a stall, even if the thread was preempted', async (t) => {
   t.equal(longestStall([span(0, 300, 230)], [span(10, 200, 200)]), 30)
   t.equal(longestStall([span(0, 300, 230)], [span(10, 240, 170)]), 60)
 })
 
-t.test('a short GC pause without a CPU reading is subtracted from a stall in proportion to its duration', async (t) => {
+t.test("the CPU time of a short GC pause is estimated from its duration if it wasn't measured", async (t) => {
   t.equal(longestStall([span(0, 240, 220)], [span(5, 10), span(20, 200, 200)]), 15)
 })
 

@@ -4,7 +4,7 @@ import { verify } from '../../../bench/lib/writes.js'
 
 const mapOf = (...writes: number[]): Map<string, string> => new Map(writes.map((n, key) => [keyName(key), payload(n)]))
 
-t.test('verification accepts the last write to each key', async (t) => {
+t.test('verify() accepts a map that contains the last value written to each key', async (t) => {
   t.doesNotThrow(() => verify(mapOf(3, 4, 2), { first: 3, count: 2, keys: 3 }))
   t.doesNotThrow(() => verify(mapOf(0, 1), { first: 0, count: 2, keys: 3 }))
 })

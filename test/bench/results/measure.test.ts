@@ -8,7 +8,7 @@ import { rows, type Row } from '../../../bench/results/rows.js'
 const row: Row = { id: 'row', words: '', rival: 'redis', script: 'join', part: 'silent', differs: '', buys: '' }
 const figure = { id: 'silent', name: 'time', unit: 'ms', ours: summarize([1]) }
 
-t.test('benchmarks with the same script and part share one run, even if they compare different systems', async (t) => {
+t.test('comparisons that use the same part of the same benchmark script share one run', async (t) => {
   const others: Row[] = [
     { ...row, id: 'part', part: 'listening' },
     { ...row, id: 'rival', rival: 'nats' },

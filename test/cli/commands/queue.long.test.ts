@@ -190,7 +190,7 @@ t.test('lists dead letters newest first with an escaped stack trace, and --disca
   t.equal((await run('mail', '--discard-all')).stdout, 'discarded 101\n')
 })
 
-t.test('an AggregateError without a message is printed as its inner errors, but its message stays empty', async (t) => {
+t.test('prints the inner errors of an AggregateError that has no message', async (t) => {
   const lines: string[] = []
   const { peer, work } = await queued(t, { logger: { warn: (line: string) => void lines.push(line), info() {} } })
   work.serve('mail', () => Promise.reject(new AggregateError([new Error('v4'), new Error('v6')])), { durable: true })

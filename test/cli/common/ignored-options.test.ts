@@ -66,7 +66,7 @@ t.test('an option causes a warning only if it has no effect', async (t) => {
   for (const [line, expected] of Object.entries(cases)) t.strictSame(await warningsFor(line), expected, line)
 })
 
-t.test('an ignored environment variable causes no warning, but variables affect which flags are ignored', async (t) => {
+t.test('an unused environment variable causes no warning, but one that disables a flag does', async (t) => {
   t.strictSame(await warningsFor('peer :0 --no-apps', { TELEPATHINE_QUEUE_NAME: 'a', TELEPATHINE_APP_ENV: 'A' }), [])
   t.strictSame(await warningsFor('peer :0 --queue-name a', { TELEPATHINE_QUEUE: 'nats://a' }), [])
   t.strictSame(await warningsFor('peer :0 --app-env A', { TELEPATHINE_APPS: 'false' }), ['--app-env with --no-apps'])

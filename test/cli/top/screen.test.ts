@@ -179,7 +179,7 @@ t.test('the output never exceeds the terminal height or contains control charact
   )
 })
 
-t.test('rows that do not fit are counted and can be scrolled to, while recent events stay visible', async (t) => {
+t.test('shows how many rows are hidden, scrolls to them, and keeps recent events visible', async (t) => {
   const mirror = mirrorOf({
     peers: Array.from({ length: 100 }, (_, i) => peer(`p${String(i).padStart(2, '0')}:1`)),
     workers: [worker('s', 'p00:1')],

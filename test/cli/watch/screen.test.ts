@@ -45,7 +45,7 @@ t.test('an 80×24 terminal shows one cell for each of 1,000 peers, even with gau
   }
 })
 
-t.test('a cell that represents several peers shows the state that is rarest', async (t) => {
+t.test('a cell that represents several peers shows the least common state', async (t) => {
   const text = frame(madeUpFilm(5_000)).join('\n')
   t.match(text, /^ ·●+$/m)
   t.match(text, /each cell represents \d peers/)

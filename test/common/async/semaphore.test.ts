@@ -26,7 +26,7 @@ t.test('a semaphore runs at most maxHolders tasks concurrently, in FIFO order', 
   t.strictSame(await end(0), [0, 1, 2, 3])
 })
 
-t.test('a task of any weight can start while the total is below maxWeight, but later tasks then wait', async (t) => {
+t.test('a task of any weight can start if the running tasks weigh less than maxWeight in total', async (t) => {
   const { begun, end } = holders(new Semaphore({ maxWeight: 10 }), [9, 500, 4, 6, 1])
   t.strictSame(begun, [0, 1])
   t.strictSame(await end(0), [0, 1])

@@ -92,7 +92,7 @@ t.test('the decoder reads any value that the encoder accepts', async () => {
   )
 })
 
-t.test('the nesting limit applies to the deepest occurrence of an object with several references', async (t) => {
+t.test('an object that is referenced several times must be within the nesting limit each time', async (t) => {
   const shared = nest(60, wrappers.array, 'x'.repeat(5_000))
   t.ok(roundTrip([shared, shared, nest(39, wrappers.array, shared)]))
   t.throws(() => roundTrip([shared, shared, nest(40, wrappers.array, shared)]), { code: 'ERR_VALUE' })

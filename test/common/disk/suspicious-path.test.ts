@@ -52,6 +52,6 @@ t.test('the warning redacts a secret that was passed as a path', async (t) => {
   t.notMatch(warningFor(`"${'0123456789abcdef'.repeat(2)}"`), 'abcdef')
 })
 
-t.test('the parts of a path warning that are shared with other peers do not contain the path', async (t) => {
+t.test('a path warning does not reveal the path to other peers', async (t) => {
   t.notMatch(JSON.stringify({ ...getPathWarning('option data', '"/private"'), detail: '' }), 'private')
 })

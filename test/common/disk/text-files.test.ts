@@ -40,7 +40,7 @@ t.test('multiple certificates in one string stay separate', async (t) => {
   t.equal(normalizePEM(both.replaceAll('\n', ' ')), both)
 })
 
-t.test('normalizePEM() does not activate a commented-out or indented CA certificate', async (t) => {
+t.test('normalizePEM() does not turn a commented-out or indented CA certificate into a valid one', async (t) => {
   const read = (name: string): string => readFileSync(join(tls, name), 'utf8')
   const [one, other] = [read('one.pem'), read('authority.pem')]
   for (const mark of ['# ', '#', '  ', '// ']) {

@@ -32,7 +32,7 @@ t.test('in self-check mode, the bytes returned by Writer.lend() are overwritten 
 
 for (const isOn of [false, true]) {
   for (const maxScratchBytes of [1_024, 8_192, 1 << 20]) {
-    t.test(`owned bytes stay valid (self-checks: ${isOn}, scratch limit: ${maxScratchBytes} bytes)`, async (t) => {
+    t.test(`toOwnedBytes() results stay valid (self-checks: ${isOn}, buffer: ${maxScratchBytes} B)`, async (t) => {
       overrideChecks(t, isOn, { maxScratchBytes })
       const all = [...values, 'y'.repeat(3_000), 'z'.repeat(20_000), 'w'.repeat(20_000), 1]
       const owned = all.map((value) => toOwnedBytes(encodeValue(value, 30_000)))

@@ -39,7 +39,7 @@ t.test('timers run when a heartbeat wakes the process, instead of causing additi
   }
 })
 
-t.test('a timer fires slightly late without heartbeats, and slightly early with frequent heartbeats', async (t) => {
+t.test('a coalesced timer fires late if there are no heartbeats, and early if they are frequent', async (t) => {
   for (const [beatEveryMs, ranAt] of [
     [Infinity, 1_280],
     [1, 720],

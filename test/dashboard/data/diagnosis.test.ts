@@ -19,7 +19,7 @@ function update(
 
 const three = ['a:1', 'b:1', 'c:1'].map((name) => peer(name))
 
-t.test('a healthy cluster or a lone peer is reported as good, unless a seed has rejected the lone peer', async (t) => {
+t.test('reports good health for a healthy cluster, and for a lone peer that no seed has rejected', async (t) => {
   t.match(diagnose('a:1', three, []), { level: 'good', lines: ['3 of 3 peers alive, no suspicions.'] })
   const { level } = diagnose('a:1', [...three, peer('d:1', 'left')], [update('b:1', 'c:1', 'suspect', false)])
   t.equal(level, 'good', 'peers that left and refuted suspicions are no problem')

@@ -165,7 +165,7 @@ t.test("a finished method's async context does not retain the state or its event
   t.strictSame(held, [undefined, undefined])
 })
 
-t.test("an overloaded method's backlog is rejected early, without affecting other methods", async (t) => {
+t.test('load shedding rejects the queued calls of an overloaded method, but not of other methods', async (t) => {
   let [isDown, runs] = [true, 0]
   const cluster = await Cluster.of(
     ({ sleep }) =>

@@ -170,7 +170,7 @@ t.test('results and events are held until the state is stored, and the calls fai
   t.strictSame(heard, ['missed'])
 })
 
-t.test('an entity pauses its calls when too many result bytes are waiting for a state write', async (t) => {
+t.test('an entity stops running calls while too much result data is waiting for a state write', async (t) => {
   let runs = 0
   const define = () =>
     defineEntity('large', {
@@ -224,7 +224,7 @@ t.test('changing the state from another async context fails the call, even in sl
   }
 })
 
-t.test("the call also fails if a callback in another async context reverts the method's state change", async (t) => {
+t.test("a call fails if a callback in another async context reverts the method's state change", async (t) => {
   const { cluster, stub } = await withCallback()
   for (const [own, code] of [
     ['n = 5', 'n = 1'],

@@ -100,7 +100,7 @@ t.test('reloading a state needs no write, unless an earlier failed write may sti
   t.equal((await owner.load('key'))?.revision, loaded?.revision)
 })
 
-t.test('a shard stays flagged as having keepOpen entities if one is added during cleanup', async (t) => {
+t.test('a shard keeps its keepOpen marker if a keepOpen entity is stored during cleanup', async (t) => {
   const { values, take } = await shard()
   const owner = await take()
   const kept = { ...stateOf(1), isKept: true }

@@ -19,7 +19,7 @@ t.test('a call does not time out while the engine keeps responding to earlier ca
   t.ok(calls.every(({ isSettled, error }) => isSettled && error === undefined))
 })
 
-t.test('a call times out after being the oldest pending call for too long, even if later calls succeed', async (t) => {
+t.test('the oldest pending call times out even if the engine responds to later calls', async (t) => {
   const { crew, get } = await engine()
   const [, lost, , lease] = [get(500), get(60_000), get(1_200), get(60_000, 'type/leases')]
   await crew.sim.run(1_100)

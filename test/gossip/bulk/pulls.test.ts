@@ -76,7 +76,7 @@ t.test('a reconnecting peer that missed only a few writes receives them without 
 
 for (const [name, { write, watch }] of Object.entries(kinds)) {
   for (const [seed, count] of Object.entries({ 'with little state': 0, 'with a lot of state': 100 })) {
-    t.test(`a seed ${seed} has a new peer's initial ${name} by the time the join completes`, async (t) => {
+    t.test(`a seed ${seed} receives a new peer's ${name} before joined() resolves`, async (t) => {
       const { sim, newcomer } = await joining(t, 1, count, 1_000)
       let seen = 0
       watch(sim.peers[0]!, (value) => (seen += Number(value === text(999))))
@@ -90,7 +90,7 @@ for (const [name, { write, watch }] of Object.entries(kinds)) {
   }
 }
 
-t.test('a seed that was unreachable at first pulls the writes of a peer that founded its own cluster', async (t) => {
+t.test('once reachable, a seed pulls the writes of a peer that founded its own cluster meanwhile', async (t) => {
   const { sim, newcomer, arrivals } = await joining(t, 1, 10, 1_000)
   sim.partition([1])
   await sim.run(8_000)
@@ -148,7 +148,7 @@ seeded('a worker that shuts down rejects calls that are waiting for its initial 
   t.equal(await callingNewWorker(t, seed, (worker) => void worker.stop({ grace: 5_000 })), 'ERR_NO_WORKER')
 })
 
-seeded("a call waits for the caller's log even if the worker pulls it from a third peer", 5, async (t, seed) => {
+seeded("a worker delays a call until it has the caller's log, even if a third peer supplies it", 5, async (t, seed) => {
   const sim = await formed(t, { peers: 4, seed, latencyMs: [25, 27] })
   const owner = sim.peers[3]!
   const work = new Dispatcher(owner)
@@ -177,7 +177,7 @@ seeded('a map that takes several round trips to copy is complete when the first 
 })
 
 for (const [name, { write, watch }] of Object.entries(kinds)) {
-  long(`a new worker delays its first call for only about 4 MiB of ${name}, even on a fast link`, async (t) => {
+  long(`a new worker runs its first call after copying about 4 MiB of ${name}, not all of them`, async (t) => {
     const sim = await formed(t, { peers: 1 })
     const work = new Dispatcher(sim.peers[0]!)
     for (const i of range(1_200)) write(sim.peers[0]!, `k${i}`, text(10_000))
@@ -217,7 +217,7 @@ t.test("on a low-bandwidth link, calls wait only briefly for the initial copy of
   t.ok(calls.length > 15 && Math.max(...calls) < 1_000, `calls took ${calls.map(Math.round).join(', ')} ms`)
 })
 
-t.test('a lone founder lets the first joining peer pull its log instead of pushing it', async (t) => {
+t.test('a lone founder sends its log to the first joining peer by pull rather than by push', async (t) => {
   const { sim, arrivals, hasAll } = await joining(t, 1, 100, 1_000)
   await runUntil(sim, hasAll)
   t.ok(arrivals.bytes({ kind: 'delta' }) < 8_000 && arrivals.bytes({ kind: 'part' }) > 99_000)

@@ -28,7 +28,7 @@ function setting() {
   return { deps, self, receiver, after, choose, meetLegacyPeer: () => meet(2) }
 }
 
-t.test('entries that fit in a datagram are always sent inline', async (t) => {
+t.test('a repair that fits in a datagram is always sent inline, rather than as a bulk transfer', async (t) => {
   const { choose, meetLegacyPeer } = setting()
   meetLegacyPeer()
   t.strictSame(choose({ fitsDatagram: true, canPull: false, mustPushLocalLog: true }), { kind: 'inline' })
@@ -57,14 +57,14 @@ t.test('all repairs are pushed until the last peer without pull support has left
   }
 })
 
-t.test('pushes continue until the receiver has caught up with the last full push', async (t) => {
+t.test('repairs are pushed until the receiver has every version from the last push of all logs', async (t) => {
   const { deps, self, receiver, after, choose } = setting()
   deps.legacyMode.recordPush(receiver, after(0))
   t.strictSame(choose({ needs: after(self.maxVersion - 1) }), push('all'))
   t.strictSame(choose({ needs: after(self.maxVersion) }), offer)
 })
 
-t.test('a push is limited to the logs it was meant for, and the receiver is invited to pull the others', async (t) => {
+t.test('a push covers only the selected logs, and the receiver is told to pull the others', async (t) => {
   const { deps, self, receiver } = setting()
   const extents = ['all', 'localLog', 'none'] as const
   const switching = (to: typeof receiver | undefined, log: typeof receiver) =>

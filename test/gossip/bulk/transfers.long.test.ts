@@ -131,7 +131,7 @@ for (const { version, commit } of [firstRelease, lastWithoutPulls]) {
   })
 }
 
-t.test('a slow reader loses no more events when a 1.6.0 peer reconnects than in an all-1.6.0 cluster', async (t) => {
+t.test('a slow reader loses no more events in a mixed cluster than in an all-1.6.0 cluster', async (t) => {
   const released = await loadRelease(await releasedPackage(lastWithoutPulls.commit))
   const lostEvents = async (isEarlier: (index: number) => boolean, seed: number): Promise<number> => {
     const releaseOf = (index: number) => (isEarlier(index) ? released : present)
@@ -171,7 +171,7 @@ const endings = [
   { name: 'the writer of large values leaves', last: 0, isReplaced: false, scale: 6 },
 ]
 for (const { name, last, isReplaced, scale } of endings) {
-  t.test(`a slow reader catches up if the last 1.6.0 peer exits under overload: ${name}`, async (t) => {
+  t.test(`an overloaded reader catches up after the last 1.6.0 peer exits: ${name}`, async (t) => {
     const released = await loadRelease(await releasedPackage(lastWithoutPulls.commit))
     const value = 'x'.repeat(2_500 * scale)
     const overload = async (isUpgraded: boolean, seed: number) => {

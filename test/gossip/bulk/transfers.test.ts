@@ -69,7 +69,7 @@ t.test('a pull request for one byte of a large value is served one 16 KiB part',
   t.equal(source([1e6]).pull({ bytes: 1 }).bytes, 16_384)
 })
 
-t.test('a transfer resumes only if the next pull is in time and its offset and version match', async (t) => {
+t.test('a transfer resumes only if the next pull arrives in time with the right offset and version', async (t) => {
   const { cluster, pull } = source([1e6])
   const offsetOf = (request: Parameters<typeof pull>[0]): number | undefined => pull(request).parts[0]?.offset
   t.equal(offsetOf({}), 0)

@@ -20,7 +20,7 @@ t.test('the window size adapts to the number of bytes that arrive in half a seco
   t.equal(answered(window, 25_000, 60_000), 10_000, 'but no less than its minimum')
 })
 
-t.test('the pull window is scaled up on high-latency links to last ten round trips, at most 2 s', async (t) => {
+t.test('on a high-latency link, the pull window holds ten round trips of data, up to 2 s', async (t) => {
   const sizes = [50, 100, 2_000].map((roundTripMs) => new PullWindow(10_000).open(0, roundTripMs))
   t.strictSame(sizes, [10_000, 20_000, 40_000])
 })

@@ -31,7 +31,7 @@ t.test("peers keep contacting a crashed member's address even while a seed is al
 
 for (const listed of [[0, 2], [2], []]) {
   const isSeed = listed.includes(0)
-  t.test(`when the seeds are down, only a non-seed contacts a former member (seeds: ${listed.join()})`, async (t) => {
+  t.test(`only a non-seed peer dials former members if the seeds are down (seeds: ${listed.join()})`, async (t) => {
     const service = new Service(0, 1)
     const nameOf = (at: number): string => service.peers[at]!.machine.name
     let known = [1]

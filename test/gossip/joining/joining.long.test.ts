@@ -7,7 +7,7 @@ import { Cluster, Peer } from '../fixtures/cluster.js'
 t.setTimeout(fileTimeoutMs)
 
 for (const { version, commit } of mixedClusterReleases) {
-  t.test(`a peer that joins a ${version} cluster emits the joined notice only once it has all keys`, async (t) => {
+  t.test(`a new peer in a ${version} cluster reports that it has joined only once it has all keys`, async (t) => {
     const { Gossip, defaultConfig } = await loadRelease(await releasedPackage(commit))
     for (const streamBytesPerMs of [100_000, 20]) {
       const cluster = new Cluster()

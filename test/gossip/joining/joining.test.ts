@@ -71,7 +71,7 @@ t.test('a restarted non-seed peer copies state from its former cluster, even ove
   }
 })
 
-t.test('a peer that the cluster rejects stays incomplete meanwhile, as do peers that join through it', async (t) => {
+t.test('isComplete is false while a peer is rejected, also on the peers that join through it', async (t) => {
   const cluster = new Cluster()
   const peer = cluster.add()
   let rejections = 1
@@ -118,7 +118,7 @@ t.test("a forgotten peer's address is not retried once it has been removed from 
   t.strictSame(a.live(), [])
 })
 
-t.test('a new peer emits the joined notice only once it has all keys, however slow its connection is', async (t) => {
+t.test('a new peer reports that it has joined only once it has all keys, even on a slow link', async (t) => {
   for (const streamBytesPerMs of [100_000, 5]) {
     const cluster = Cluster.formed(8)
     const others = [...cluster.peers]

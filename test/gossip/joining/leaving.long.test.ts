@@ -131,7 +131,7 @@ t.test('the maxEventBytes limit never drops an event before it has been sent', a
   t.equal(heard, 600)
 })
 
-t.test('stop() rejects with ERR_TIMEOUT if all other peers are dead, unless they refuse connections', async (t) => {
+t.test('stop() times out if all other peers are unresponsive, but not if their ports are closed', async (t) => {
   for (const silent of [true, false]) {
     const { sim } = await formed(3)
     for (const index of [1, 2]) sim.crash(index, { silent })

@@ -144,7 +144,7 @@ function refusals(cluster: Cluster, peer: Peer): number[] {
   return counts
 }
 
-t.test('a stopped seed is dialed and probed once per second, even if the member list exceeds a datagram', async (t) => {
+t.test('a stopped seed is retried once per second, even if the member list is too large for UDP', async (t) => {
   const cluster = Cluster.formed(2, { maxDatagramBytes: 250 })
   const [seed, peer] = cluster.peers as [Peer, Peer]
   for (let i = 0; i < 30; i++) {
@@ -161,7 +161,7 @@ t.test('a stopped seed is dialed and probed once per second, even if the member 
   t.equal(peer.gossip.view.stats.exchanges.regular - before, 10)
 })
 
-t.test("two seeds that refuse each other's connections back off, even if their logs exceed a datagram", async (t) => {
+t.test('two seeds back off if TCP between them is blocked, even if their logs are too large for UDP', async (t) => {
   const cluster = new Cluster()
   const [a, b] = [cluster.add(), cluster.add()]
   const counts = refusals(cluster, a)
@@ -181,7 +181,7 @@ t.test('a seed is reported as blocked only if a dial fails after the seed respon
   t.ok(respond())
 })
 
-t.test('a probe response that arrives after connecting does not mark a restarted seed as blocked', async (t) => {
+t.test('a late probe response does not cause a restarted seed to be reported as blocking TCP', async (t) => {
   const { memberList, seeds, meet, refuse, respond } = setting()
   seeds.add(nameOf(1), 'given')
   refuse()

@@ -40,7 +40,7 @@ seeded('a join waits for rewritten values that each take over a second to arrive
   t.strictSame(await joined(), complete)
 })
 
-long('a join waits for rewritten keys while their writer is briefly blocked', async (t) => {
+long('a join waits for keys that are being overwritten, even if their writer stalls briefly', async (t) => {
   for (const seed of [1, 2, 3, 4]) {
     const { sim, held, joined } = await joinBusyWriter(t, { seed, keys: 600, load: 0.4 })
     await runUntil(sim, () => held() > 480)

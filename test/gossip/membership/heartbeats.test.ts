@@ -57,7 +57,7 @@ function pausesOf(times: readonly number[]): number[] {
 }
 
 for (const size of [3, 7]) {
-  t.test(`each of ${size} idle peers wakes only for its heartbeats, even after a member has left`, async (t) => {
+  t.test(`${size} idle peers wake up only to send heartbeats, even after a member has left`, async (t) => {
     overrideChecks(t, true)
     const cluster = idleCluster(size + 1)
     const before = wakesIn(cluster, 30)
@@ -133,7 +133,7 @@ t.test('an idle peer retries a lost digest within 15 s of the previous one', asy
   }
 })
 
-t.test('an idle peer keeps sending digests about every 5 s while heartbeats are missed', async (t) => {
+t.test("an idle peer sends a digest about every 5 s if another peer's heartbeats are often late", async (t) => {
   const cluster = idleCluster(3)
   const { sentAt } = digestsOf(cluster, cluster.peers[0]!)
   for (let i = 0; i < 8; i++) {
@@ -167,7 +167,7 @@ for (const peers of [2, 4, 12]) {
   })
 }
 
-seeded('peers that can receive only from each other are declared dead once, and rejoin later', 8, async (t, seed) => {
+seeded('a group of peers with inbound traffic blocked is declared dead once, and rejoins later', 8, async (t, seed) => {
   const sim = new Simulation({ peers: 7, seed })
   await sim.run(4_000)
   const [sick, healthy] = [[0, 1, 2], from(3, sim)]
@@ -196,7 +196,7 @@ t.test('a peer that can receive but not send considers the others dead, but publ
 })
 
 for (const peers of [2, 6]) {
-  seeded(`one of ${peers} peers stays a member while all the others are stalled`, 8, async (t, seed) => {
+  seeded(`a peer is not declared dead when the rest of its ${peers}-peer cluster stalls`, 8, async (t, seed) => {
     const sim = new Simulation({ peers, seed })
     await sim.run(4_000)
     const drops = dropsOf(sim, from(1, sim), [0])

@@ -19,7 +19,7 @@ for (const [size, count] of [
   })
 }
 
-t.test('all survivors detect ring neighbors that crash one after another, from the outside in', async (t) => {
+t.test('all survivors detect each crash when five ring neighbors crash one by one, outermost first', async (t) => {
   const cluster = Cluster.formed(16)
   const ring = ringOf(cluster)
   for (const i of [0, 4, 1, 3, 2]) t.ok(fail(cluster, [ring[i]!], 'crash') <= 20, `position ${i}`)
@@ -77,15 +77,19 @@ for (const leavers of [1, 2]) {
   })
 }
 
-seeded('a shutdown handoff succeeds even if its first message exceeds the initial timeout', 3, async (t, seed) => {
-  const sim = await formed(t, { peers: 2, seed })
-  const [reader, leaver] = sim.peers as [Telepathine, Telepathine]
-  sim.partition([1])
-  leaver.map('m').set('large', 'x'.repeat(75_000))
-  await sim.run(8_000)
-  sim.heal()
-  sim.network.throttle(0, { receiveBytesPerSecond: 20_000 })
-  while (leaver.livePeers().length === 0) await sim.run(10)
-  await leaver.stop()
-  t.ok(reader.map('m').has('large'))
-})
+seeded(
+  'a shutdown handoff succeeds even if its first message takes longer than the initial timeout',
+  3,
+  async (t, seed) => {
+    const sim = await formed(t, { peers: 2, seed })
+    const [reader, leaver] = sim.peers as [Telepathine, Telepathine]
+    sim.partition([1])
+    leaver.map('m').set('large', 'x'.repeat(75_000))
+    await sim.run(8_000)
+    sim.heal()
+    sim.network.throttle(0, { receiveBytesPerSecond: 20_000 })
+    while (leaver.livePeers().length === 0) await sim.run(10)
+    await leaver.stop()
+    t.ok(reader.map('m').has('large'))
+  },
+)

@@ -24,7 +24,7 @@ function recipients(cluster: Cluster, { name }: Peer): number {
   return beats.length / new Set(beats).size
 }
 
-t.test('heartbeats rotate among observers, but go to all eight while an older release is present', async (t) => {
+t.test('a heartbeat goes to two observers, or to all eight if a peer runs an older release', async (t) => {
   const cluster = Cluster.formed(12)
   const one = cluster.peers[0]!
   cluster.keepsMessages = true
@@ -214,7 +214,7 @@ t.test('constant writes cause at most four extra heartbeats per second', async (
   t.ok(perSecond <= 14, `${perSecond} messages a second; each heartbeat goes to two peers, and two are regular`)
 })
 
-t.test('a refutation clears a suspicion even if its heartbeat number has already been seen', async (t) => {
+t.test('a refutation clears a suspicion even if it arrives after a newer message from the suspect', async (t) => {
   const cluster = Cluster.formed(12, { gossipIntervalMs: 600_000 })
   const ring = ringOf(cluster)
   const [suspect, other] = [ring[0]!, ring[7]!]

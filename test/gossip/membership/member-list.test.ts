@@ -93,7 +93,7 @@ t.test('other peers cannot replace the local peer', async (t) => {
   t.equal(memberList.getByName(nameOf(0)), memberList.self)
 })
 
-t.test('no peer:start notice is emitted for a member that is already dead when it is added', async (t) => {
+t.test('no peer:start event is emitted for a member that is already dead when it is added', async (t) => {
   const home = new Home()
   const member = home.memberList.getOrAdd(nameOf(1), 1, 7, { how: 'dead', agoMs: 200 }, 1_000) as Member
   home.memberList.introduce(member, bytesOf(''))
@@ -117,7 +117,7 @@ t.test('emits peer:stop once with its reason, and peer:start on revival', async 
   t.same([member.state, member.liveness.stoppedAt, home.memberList.liveCount], ['alive', Infinity, 1])
 })
 
-t.test('the peer:stop notice has the reason "left" when a member leaves', async (t) => {
+t.test('the peer:stop event has the reason "left" when a member leaves', async (t) => {
   const home = new Home()
   const member = met(home)
   home.notices()
@@ -125,7 +125,7 @@ t.test('the peer:stop notice has the reason "left" when a member leaves', async 
   t.same(home.notices(), [{ kind: 'peer:stop', peer: nameOf(1), reason: 'left' }])
 })
 
-t.test('a forgotten member returns only with a higher heartbeat or incarnation', async (t) => {
+t.test('a forgotten member is added again only with a higher heartbeat counter or incarnation', async (t) => {
   const home = new Home()
   const member = met(home)
   home.memberList.stop(member, 'dead', 2_000)
@@ -274,7 +274,7 @@ t.test('at maxPeers, a new live peer replaces the member that departed earliest'
   ])
 })
 
-t.test('after a partition of any length, notices report the keys that changed', async (t) => {
+t.test('after a partition of any length, set and delete events report the keys that changed', async (t) => {
   for (const splitMs of [2_000, 20_000, 90_000]) {
     const cluster = Cluster.formed(4, { tombstoneGraceMs: 5_000, forgetAfterMs: 60_000 })
     const [a, b, ...others] = cluster.peers as [Peer, Peer, Peer, Peer]
@@ -302,7 +302,7 @@ t.test('after a partition of any length, notices report the keys that changed', 
   }
 })
 
-t.test('while a peer is joining, it remembers up to maxPeers additional obsolete logs to ignore', async (t) => {
+t.test('the list of ignored logs can hold maxPeers additional entries while a peer is joining', async (t) => {
   const { memberList } = new Home({ maxPeers: 6_000 })
   memberList.isJoining = true
   const ids = Array.from({ length: 11_000 }, (_, id) => id)

@@ -18,7 +18,7 @@ t.test('isLive is true for alive and suspected members, and false for those that
   t.equal(member.name, nameOf(1))
 })
 
-t.test('metadata and capabilities advance maxVersion before a member has a log', async (t) => {
+t.test("maxVersion includes a member's metadata and capabilities even before it has a log", async (t) => {
   const member = new Member(getIdentity(nameOf(1), 1))
   t.same([member.introduced, member.maxVersion, member.gcVersion], [false, 0, 0])
   member.metadata = new Uint8Array(0)
@@ -63,7 +63,7 @@ t.test('only a new incarnation lowers the acknowledged version', async (t) => {
   t.equal(member.replication.ackedVersion, 0)
 })
 
-t.test('a backlog is classified relative to the high-water mark, and ignored below half of it', async (t) => {
+t.test("a connection's backlog sets its congestion level, starting at half the high-water mark", async (t) => {
   const high = thresholds.highWaterMarkBytes
   const levels = [high / 2 - 1, high / 2, high, 4 * high, 4 * high + 1].map((bytes) => {
     const member = stranger(nameOf(1))

@@ -87,7 +87,7 @@ t.test('phi stays low when a regular heartbeat is slightly late, and during an a
   t.equal(patient.phi(101_625), strict.phi(100_625))
 })
 
-t.test('extra heartbeats do not move the deadline of an observer that expects every other heartbeat', async (t) => {
+t.test('extra heartbeats do not change the deadline if only every second heartbeat is expected', async (t) => {
   const [regular, busy] = [new BasePhiDetector(), new BasePhiDetector()]
   for (const detector of [regular, busy]) detector.expect(0)
   for (let now = 1_000; now <= 50_000; now += 1_000) {
@@ -98,7 +98,7 @@ t.test('extra heartbeats do not move the deadline of an observer that expects ev
   t.equal(busy.deadline(8), regular.deadline(8))
 })
 
-t.test('firstIntervalMs has the weight of two samples', async (t) => {
+t.test('firstIntervalMs is weighted as two samples in the mean heartbeat interval', async (t) => {
   const detector = new BasePhiDetector({ firstIntervalMs: 600 })
   detector.heartbeat(0)
   detector.heartbeat(300)

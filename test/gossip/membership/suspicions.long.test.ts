@@ -13,7 +13,7 @@ for (const { version, commit } of mixedClusterReleases) {
     return sim
   }
 
-  t.test(`upgraded peers reject false death reports caused by refused connections, alongside ${version}`, async (t) => {
+  t.test(`in a mixed cluster with ${version}, upgraded peers reject false death reports`, async (t) => {
     const sim = await formed()
     const drops = dropsOf(sim, [4, 5, 6, 7], [1, 2, 4, 5, 6, 7])
     refuseAll(sim, [0, 3])
@@ -25,7 +25,7 @@ for (const { version, commit } of mixedClusterReleases) {
     t.strictSame(sim.violations, [])
   })
 
-  t.test(`all survivors immediately detect a killed peer of either release, alongside ${version}`, async (t) => {
+  t.test(`in a mixed cluster with ${version}, survivors immediately detect a crash on either release`, async (t) => {
     const sim = await formed()
     const drops = dropsOf(sim, [1, 2, 4, 5, 6, 7], [0, 3])
     for (const victim of [0, 3]) {

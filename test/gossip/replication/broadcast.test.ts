@@ -19,7 +19,7 @@ function routes(cluster: Cluster): number[] {
 
 const times = (count: number, value: number): number[] => Array.from({ length: count }, () => value)
 
-long('with up to 64 other peers, the writer sends a key directly, then relays a second copy on a ring', async (t) => {
+long('with up to 64 other peers, a key is sent to each one directly, then again via relays', async (t) => {
   const cluster = Cluster.formed(8)
   const one = cluster.peers[0]!
   const others = cluster.peers.slice(1)
@@ -105,7 +105,7 @@ for (const size of [20, 100]) {
   })
 }
 
-long('a burst of writes waits 100 ms for a congested connection, then bypasses it', async (t) => {
+long('a broadcast waits 100 ms for a congested connection, then continues without that peer', async (t) => {
   for (let i = 1; i < 20; i += 3) {
     const cluster = Cluster.formed(20)
     const [origin, slow] = [cluster.peers[0]!, cluster.peers[i]!]

@@ -74,14 +74,14 @@ t.test('receipts do not change the rate limit of an idle writer', async (t) => {
   t.equal(flow.rate, rate)
 })
 
-t.test('outdated receipts from readers that kept up do not prevent the rate limit from dropping', async (t) => {
+t.test('a lagging reader lowers the rate limit, even if old receipts show that others kept up', async (t) => {
   const flow = sending(10 * mega)
   for (const other of ['b', 'c', 'd']) flow.recordReceipt(other, 2, 6_000)
   hearsBehind(flow, ['a'])
   t.ok(flow.rate < 10 * mega)
 })
 
-t.test('the rate limit grows in doubling steps until readers fall behind', async (t) => {
+t.test('each increase of the rate limit is twice the previous one, until readers fall behind', async (t) => {
   const flow = slowed(10 * mega)
   const { rate } = flow
   const grown = [1, 2, 3].map((i) => {
@@ -176,7 +176,7 @@ t.test('the estimated write rate converges to the actual rate of a steady stream
   t.ok(Math.abs(flow.demand(20_000) - 100_000) < 2_000, String(flow.demand(20_000)))
 })
 
-t.test('the bytes sent never exceed the rate limit by more than one burst and one message', async () => {
+t.test('the bytes sent exceed the rate limit by at most the burst size plus one message', async () => {
   const sends = fc.array(fc.record({ after: fc.nat(300), bytes: fc.integer({ min: 1, max: 16_384 }) }), {
     maxLength: 300,
     size: 'max',
@@ -211,19 +211,19 @@ t.test('readyAt() returns the time at which the rate limit allows sending again'
   t.equal(flow.readyAt(1_501), 1_501)
 })
 
-t.test('an oversized message overdraws the rate limit by at most one burst, which keeps delays short', async (t) => {
+t.test('the rate limit delays sending only briefly after a very large message', async (t) => {
   const flow = slowed(5_000)
   flow.getAvailableBytes(1_000)
   flow.spend(100 * mega, 1_000)
   t.equal(flow.readyAt(1_000), 5_000)
 })
 
-t.test('getMaxMessageBytes() caps the message size at one burst and at the given limit', async (t) => {
+t.test("messageBytes() returns the requested size, capped at the rate limiter's burst size", async (t) => {
   t.equal(slowed(5_000).getMaxMessageBytes(60 << 10), 16 << 10)
   t.equal(new FlowControl().getMaxMessageBytes(60 << 10), 60 << 10)
 })
 
-t.test('getBacklogLimit() caps the backlog at one second of sending and at the given limit', async (t) => {
+t.test("backlogBudget() allows one second's worth of data, up to the given maximum", async (t) => {
   t.ok(about(slowed(10 * mega).getBacklogLimit(100 * mega), 7.5 * mega))
   t.equal(slowed(10 * mega).getBacklogLimit(mega), mega)
   t.equal(slowed(5_000).getBacklogLimit(mega), 16 << 10)
@@ -252,7 +252,7 @@ t.test('lagMs() returns the age of the oldest update that any reader was recentl
   t.equal(flow.lagMs(13_050), 0)
 })
 
-t.test("a backlog caused by the writer's own rate limit does not keep that limit low", async (t) => {
+t.test("a writer's rate limit recovers after congestion, even if the writer still has a backlog", async (t) => {
   const cluster = Cluster.formed(2)
   const [writer] = cluster.peers as [Peer]
   const rateAfter = (streamBytesPerMs: number, ms: number): number => {

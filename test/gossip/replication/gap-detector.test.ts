@@ -36,7 +36,7 @@ for (const kind of ['heartbeat', 'digest']) {
     t.equal(reader.get(writer, 'key'), 'value')
   })
 
-  t.test(`a shutdown repairs a lost write even if an earlier ${kind} arrives just as it starts`, async (t) => {
+  t.test(`a shutdown resends a lost write even if a delayed ${kind} arrives as the shutdown starts`, async (t) => {
     const { cluster, writer, reader, arrive } = withMessageInTransit(kind)
     cluster.cut(writer, reader)
     writer.gossip.set('key', bytesOf('value'), undefined, cluster.now)
@@ -50,7 +50,7 @@ for (const kind of ['heartbeat', 'digest']) {
   })
 }
 
-t.test('a broadcast with only duplicate entries postpones repair only if an earlier release is present', async (t) => {
+t.test('a duplicate broadcast postpones repair only if some peer runs an earlier release', async (t) => {
   const isIncoming = (isOn: boolean): boolean => {
     const member = new Member(getIdentity('127.0.0.1:1', 1))
     const deps = { config: defaultConfig, legacyMode: { isOn }, lagReports: { onBroadcast: () => undefined } }

@@ -105,7 +105,7 @@ const jointStops = {
 }
 
 for (const [name, { copied, ...rest }] of Object.entries(jointStops)) {
-  long(`a reader that lags behind ${name} still gets the later writes when all other peers stop`, async (t) => {
+  long(`a slow reader gets the writes that follow ${name}, even if all other peers stop`, async (t) => {
     const story = { ticks: 30, ...rest }
     const { sim, writer, slow, delays } = await tickBesideMap(t, story)
     await Promise.all(sim.peers.filter((peer) => peer !== slow).map((peer) => peer.stop()))
@@ -116,7 +116,7 @@ for (const [name, { copied, ...rest }] of Object.entries(jointStops)) {
   })
 }
 
-t.test("events to a slow reader overtake large map entries once those are removed from the writer's log", async (t) => {
+t.test("large map entries delay events to a slow reader only until they leave the writer's log", async (t) => {
   const story = { peers: 4, bytesPerSecond: 50e3, entries: { bytes: 100e3, first: 8 }, ticks: 30 }
   const { delays } = await tickBesideMap(t, story)
   t.ok(delays.length > 25 && Math.max(...delays) < 2_500, `${delays.length} events, up to ${Math.max(...delays)} ms`)
@@ -161,7 +161,7 @@ long("a large map entry is usually pulled from the writer's log rather than rese
   t.ok(fetched < pulled, `${pulled} bytes pulled, ${fetched} fetched with the tables`)
 })
 
-long('a map is repaired while a long log of events is being pulled', async (t) => {
+long('table repair delivers a map entry while a long backlog of events is still being pulled', async (t) => {
   const sim = await formed(t, { peers: 3 })
   const [writer, slow] = sim.peers as [Telepathine, Telepathine]
   throttle(sim, [1], 100_000)

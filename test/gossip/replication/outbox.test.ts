@@ -46,7 +46,7 @@ t.test('the largest datagram fills an MTU of 1,280, including encryption and IPv
   t.equal(office.sent()!.bytes.length + encryptionOverheadBytes + 40 + 8, 1_280)
 })
 
-t.test('after three datagrams get no response, small messages use the connection until one arrives', async (t) => {
+t.test('small messages fall back to TCP after three datagrams get no response, until UDP recovers', async (t) => {
   const office = new Office()
   for (const _ of [1, 2, 3]) {
     t.equal(office.send(10), 'datagram')

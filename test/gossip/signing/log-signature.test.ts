@@ -176,7 +176,7 @@ for (const [what, attack] of Object.entries(attacks)) {
   })
 }
 
-t.test('a joining peer treats a relayed report that a peer left or died as unproven', async (t) => {
+t.test('a joining peer does not treat a relayed report that a member left or died as final', async (t) => {
   for (const how of ['left', 'dead'] as const) {
     const scene = new Scene(true)
     LivenessState.raiseHeartbeat(scene.loot, 2 ** 40)
@@ -241,7 +241,7 @@ t.test('a peer that missed a garbage-collected tombstone resyncs only with the o
   t.strictSame([...honest.visible(later).keys()], ['shape', 'mood'])
 })
 
-t.test('a peer accepts a report that it had a higher incarnation only if the report is validly signed', async (t) => {
+t.test('with signed logs, a peer ignores a forged report that it once had a higher incarnation', async (t) => {
   for (const signed of [true, false]) {
     const scene = new Scene(signed)
     const bytes = scene.forge(() => {}, 9, 'own')

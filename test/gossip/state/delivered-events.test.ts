@@ -10,7 +10,7 @@ import { formed } from '../fixtures/narrow.js'
 const hourMs = 3_600_000
 const heardBy = (peer: Peer): string[] => peer.reported('event').map(({ value }) => textOf(value))
 
-t.test('an event that outlives a partition longer than forgetAfterMs is delivered only once', async (t) => {
+t.test('a long-lived event is not redelivered after a partition longer than forgetAfterMs', async (t) => {
   const cluster = Cluster.formed(2, { forgetAfterMs: 10_000 })
   const [a, b] = cluster.peers as [Peer, Peer]
   a.say('event', 'before', hourMs)

@@ -174,7 +174,7 @@ t.test('events cross a healed partition, even if the two sides had forgotten eac
   }
 })
 
-t.test('a relay on the first release preserves the members-only flag, but cannot set it on its events', async (t) => {
+t.test('a peer on the first release relays the members-only flag, but cannot set it itself', async (t) => {
   const cluster = new Cluster()
   const first = cluster.add({ capabilities: undefined })
   first.start(cluster.now)

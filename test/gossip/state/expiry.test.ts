@@ -53,7 +53,7 @@ t.test('every timer expires once, in order, never early and at most 16 ms late',
   )
 })
 
-t.test("an expired timer is passed to its owner's callback, with the row number it was created with", async (t) => {
+t.test('each expired timer is passed to its own callback, along with its row number', async (t) => {
   const expiry = new Expiry()
   const rows: number[] = []
   const mine = expiry.add(owner, 100, 1)

@@ -142,7 +142,7 @@ t.test('iteration behaves like that of a Set while rows are deleted, added and r
   t.equal(compactions, 2)
 })
 
-t.test('rows({ includeAdded: false }) visits exactly the original keys, despite compactions', async (t) => {
+t.test('rows({ includeAdded: false }) skips keys added during the iteration, despite compactions', async (t) => {
   const index = indexOf(1)
   const keys = Array.from({ length: 500 }, (_, i) => `key ${i}`)
   for (const key of keys) index.add(key)

@@ -291,7 +291,7 @@ t.test('an event that expired before a replica first copied the log is not repor
   t.same(other.reported(), [])
 })
 
-t.test('a new incarnation renumbers its keys after the metadata, and drops tombstones and events', async (t) => {
+t.test("a new incarnation's log renumbers the keys, and drops tombstones and events", async (t) => {
   const owner = new Held()
   owner.set('', 'old')
   owner.set('a', '1')
@@ -331,7 +331,7 @@ t.test('keys stay readable and writable, in write order, while an incremental lo
   }
 })
 
-t.test('a log restart can be interrupted by another, and a key that expired meanwhile is reported once', async (t) => {
+t.test('overlapping log restarts keep the unexpired keys, and report an expired key once', async (t) => {
   const owner = new Held()
   for (const key of 'abc') owner.set(key, 'old', key === 'a' ? start + 100 : Infinity)
   const restart = () => owner.space.restart({ metadata: bytesOf(''), capabilities: undefined }, undefined, start + 200)
@@ -452,7 +452,7 @@ t.test('a resync (copying a log again after missing garbage-collected deletions)
     t.same(other.state(), owner.state())
   })
 
-  t.test('does not mistake a replaced key for a deleted one if the sender is itself behind', async (t) => {
+  t.test('does not treat an overwritten key as deleted if the sender lacks the new value', async (t) => {
     const [owner, relay, other] = [new Held(), new Held(), new Held()]
     owner.set('replaced', '1')
     owner.set('gone', '2')
@@ -478,7 +478,7 @@ t.test('a resync (copying a log again after missing garbage-collected deletions)
     t.same(other.state(), owner.state())
   })
 
-  t.test("uses at most one additional log's worth of space, however often it restarts", async (t) => {
+  t.test('keeps memory use bounded, however often the resync restarts', async (t) => {
     const maxStateBytes = 2_000
     const [owner, other] = [new Held(), new Held({ maxStateBytes })]
     for (let i = 0; i < 300; i++) owner.set(`key ${i}`, 'x')

@@ -36,7 +36,7 @@ function writeAround(cluster: Cluster, writer: Peer): void {
 for (const isSigned of [false, true]) {
   const signed = isSigned ? ', in signed logs' : ''
 
-  t.test(`an oversized entry is reported and removes the old value, but others still arrive${signed}`, async (t) => {
+  t.test(`a peer reports an oversized value, deletes its key and receives the other keys${signed}`, async (t) => {
     const { cluster, writer, limited } = pair(low, isSigned)
     writeAround(cluster, writer)
     t.strictSame(limited.keys(writer), ['after', 'before'])
@@ -65,7 +65,7 @@ for (const isSigned of [false, true]) {
   })
 }
 
-t.test('if no running peer has an oversized entry, a joining peer copies the rest and reports the gap', async (t) => {
+t.test('a joining peer reports an oversized entry that no running peer has, and copies the rest', async (t) => {
   for (const isSigned of [false, true]) {
     const { cluster, writer, limited, add } = pair(low, isSigned)
     writeAround(cluster, writer)
@@ -93,7 +93,7 @@ t.test('no message exceeds the maxFrameBytes of a known peer', async (t) => {
   t.ok(cluster.messages.every(({ bytes }) => bytes.length <= 1 << 16))
 })
 
-t.test('a peer at maxStateBytes causes no gaps on other peers, and catches up after deletions', async (t) => {
+t.test('a peer at maxStateBytes catches up after deletions, and others still get all keys', async (t) => {
   const { cluster, writer, limited, add } = pair({ maxStateBytes: 1 << 16 })
   writer.set('grows', 'small')
   for (let i = 0; i < 200; i++) writer.set(`key ${i}`, 'x'.repeat(1_000))

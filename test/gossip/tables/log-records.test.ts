@@ -10,7 +10,7 @@ import { long } from '../../fixtures/long.js'
 
 for (const secured of [false, true]) {
   const network = secured ? 'with tls' : 'without tls'
-  t.test(`a map entry keeps its original writer through repairs, ${network}`, async (t) => {
+  t.test(`a map entry keeps its original writer when it is copied between peers, ${network}`, async (t) => {
     const world = new World(1)
     world.wallOffset = Date.now()
     const start = (...seeds: string[]): Telepathine => {

@@ -181,7 +181,7 @@ t.test('seeds that restart while all seeds are down get the entries from the oth
   t.strictSame(await atJoined(sim, sim.restart(1)), [6, 12], 'the second')
 })
 
-long('joining peers still become complete if all the peers that they were copying from crash', async (t) => {
+long('isComplete becomes true on joining peers even if all of their donors crash', async (t) => {
   for (const seed of [7, 16, 25]) {
     const sim = new Simulation({ peers: 3, seed, latencyMs: [20, 150] })
     await sim.run(3_000)
@@ -202,7 +202,7 @@ long('joining peers still become complete if all the peers that they were copyin
   }
 })
 
-t.test('a joining peer that cannot reach the only peer with the full state waits for peers that can', async (t) => {
+t.test('a joining peer that cannot reach the only donor waits for other peers to copy the state', async (t) => {
   const sim = new Simulation({ peers: 4, seed: 75, loss: 0.3, latencyMs: [20, 150] })
   await sim.run(1_500)
   sim.peers[0]?.map('m').set('a', 1)
@@ -258,7 +258,7 @@ long("table repair does not cause a writer's map changes to arrive out of order"
 })
 
 for (const [limit, value] of Object.entries({ maxValueBytes: 1_000, maxPeers: 1 })) {
-  t.test(`a frequently updated key reaches a peer whose ${limit} limit rejects it from the writer's log`, async (t) => {
+  t.test(`a frequently updated map key reaches a peer even if ${limit} makes it reject the log entry`, async (t) => {
     const world = new World(1)
     const [seed] = (await world.cluster(1)) as [Telepathine]
     const reader = await world.settle(

@@ -33,7 +33,7 @@ t.test('a pull extends the retention of table records only if they total between
   t.strictSame(times, [2_000, 30_500, 30_500, 2_000])
 })
 
-t.test('a pull does not extend the retention of table records that precede a per-peer key or an event', async (t) => {
+t.test('a pull does not extend table record retention if a per-peer key or an event follows them', async (t) => {
   t.equal(droppedAt(1e6, { lastAppVersion: 1 }), 2_000)
 })
 

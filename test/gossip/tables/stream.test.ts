@@ -67,7 +67,7 @@ for (const isSigned of [false, true]) {
   })
 }
 
-t.test("skipped entries count toward a batch's work limit according to their key length", async (t) => {
+t.test('a batch scans fewer skipped entries if their keys are long', async (t) => {
   const leftOutInBatch = (keyLength: number): number => {
     const source = peer(false)
     const table = source.tables.open('M', 'map')

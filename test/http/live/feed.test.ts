@@ -204,7 +204,7 @@ t.test('suspicions raised before the first client connected are listed, but not 
   t.strictSame([client.activity.length, client.mirror.rumours.size], [1, 3])
 })
 
-t.test('the first client sees a suspicion even if the peer that raised it has since restarted', async (t) => {
+t.test('the first feed client sees a failure report even if the reporting peer has since restarted', async (t) => {
   const a = await served(t)
   const suspicion = { id: 'a', by: 'gone:1', about: 'lost:1', verdict: 'dead', incarnation: 1, beat: 1 }
   const logs = [[{ ...suspicion, at: Date.now(), stands: true }]]
@@ -295,7 +295,7 @@ t.test('ten concurrent key searches share one work limit per event loop iteratio
   t.ok(most > 0 && most <= 5_001, `${most} keys in one event loop iteration`)
 })
 
-t.test('no change is lost or duplicated if a client subscribes or metrics are sampled during an update', async (t) => {
+t.test('subscribing or sampling metrics during a feed update does not lose or duplicate changes', async (t) => {
   let held: (() => void)[] | undefined
   const samplings: (() => void)[] = []
   const clock: Clock = {

@@ -28,7 +28,7 @@ t.test('rates cover the time since the previous sample', async (t) => {
   t.match(take(), { at: 3_000, news: 0, work: 0, messages: 0 })
 })
 
-t.test('the replication lag metric excludes values written before their peer was discovered', async (t) => {
+t.test('replication lag excludes values that were written before the writer was discovered', async (t) => {
   const { pass, history, take } = historyFor()
   pass(2_000)
   t.match(take(), { arrivals: 0, lag50: null, lag99: null })

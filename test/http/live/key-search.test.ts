@@ -130,7 +130,7 @@ t.test('a search with truncated results reruns once half of the returned keys ha
   t.equal(patches[2]?.set?.length, 500)
 })
 
-t.test('matching many changed long keys against a search is spread over several event loop iterations', async (t) => {
+t.test('checking many changes to long keys against a search yields to the event loop', async (t) => {
   const keys = new Set([...Array.from({ length: 3_000 }, (_, i) => `${'x'.repeat(900)}${i}`), 'tea'])
   const search = new KeySearch(fakePort({ 'a:1': {} }).port, { text: 'tea' })
   resultOf(search.flush())

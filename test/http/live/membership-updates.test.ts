@@ -31,7 +31,7 @@ t.test('membership messages are ordered by incarnation and heartbeat number, not
   t.strictSame(new Scene().update(inOrder.toReversed(), 0), inOrder)
 })
 
-t.test("a membership message is reported only once, even if its sender's log disappears and comes back", async (t) => {
+t.test('a membership message is reported only once, even if it disappears and then reappears', async (t) => {
   const membershipUpdates = new Scene()
   const [first, second] = [message('alive', 6, 10), message('alive', 9, 8_000)]
   t.strictSame(membershipUpdates.update([first], 0), [first])
@@ -41,7 +41,7 @@ t.test("a membership message is reported only once, even if its sender's log dis
   t.strictSame(membershipUpdates.update([first], 70_200), [first], 'no log holds it that long, so it is not remembered')
 })
 
-t.test("a membership message's displayed time follows clock changes, but ignores rounding differences", async (t) => {
+t.test("a membership message's timestamp is updated after a clock change, but not for 1 ms jitter", async (t) => {
   const membershipUpdates = new Scene()
   const times = (...messages: ReturnType<typeof message>[]): number[] => {
     membershipUpdates.update(messages, 0)
@@ -53,7 +53,7 @@ t.test("a membership message's displayed time follows clock changes, but ignores
   t.strictSame(times(message('dead', 3, 3_600_900, 2)), [3_600_900])
 })
 
-t.test("a membership message stays listed until it is a minute old, even if its sender's log is gone", async (t) => {
+t.test("a membership message is listed for a minute, even if no peer's log contains it any longer", async (t) => {
   const scene = new Scene()
   scene.update([message('dead', 5, 1_000)], 20_000)
   const { rows } = scene
@@ -65,7 +65,7 @@ t.test("a membership message stays listed until it is a minute old, even if its 
   t.strictSame(scene.rows, [])
 })
 
-t.test("a suspicion can still be refuted or replaced after its sender's log is gone", async (t) => {
+t.test('a suspicion can still be refuted or replaced after it has disappeared from all peer logs', async (t) => {
   const scene = new Scene()
   scene.update([message('suspect', 5, 0)], 0)
   const stands = (subject: Scene['subject']): boolean[] => {
@@ -81,7 +81,7 @@ t.test("a suspicion can still be refuted or replaced after its sender's log is g
   t.match([scene.rows.length, scene.rows[0]], [1, { verdict: 'dead', at: 2_000 }])
 })
 
-t.test("only a limited number of membership messages are kept after their senders' logs are gone", async (t) => {
+t.test("keeps a limited number of membership messages that are no longer in any peer's log", async (t) => {
   const scene = new Scene()
   const many = Array.from({ length: maxRetainedMessages + 10 }, (_, i) => ({
     ...message('dead', 5, 0),

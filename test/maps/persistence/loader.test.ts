@@ -35,7 +35,7 @@ for (const [what, [damage, minKeys, maxKeys]] of Object.entries(damages)) {
   })
 }
 
-t.test('a saved file that is stored as a map value is not mistaken for data during corruption recovery', async (t) => {
+t.test('corruption recovery does not load entries from a data file embedded in a map value', async (t) => {
   const disks = new Disks(t)
   await disks.run((peer) => peer.map('m').set('embedded', 1), 'b')
   await disks.run((peer) => peer.map('m').set('backup', readFileSync(disks.files('b')[0]!)))

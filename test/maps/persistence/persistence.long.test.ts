@@ -75,7 +75,7 @@ t.test('deletions are saved on exit, even if their tombstones were evicted', asy
 })
 
 for (const fits of [true, false]) {
-  t.test(`after a failed save, an exiting process ${fits ? 'saves what fits now' : 'warns'}`, async (t) => {
+  t.test(`after a failed save, the final save ${fits ? 'succeeds if the data now fits' : 'warns'}`, async (t) => {
     const disks = new Disks(t)
     const code = `const peer = await create().on('error', () => {}).start().ready()
       for (let i = 0; i < 8; i++) peer.map('large').set('key ' + i, 'x'.repeat(500_000))
@@ -117,7 +117,7 @@ t.test('all data is saved on exit if there are unsaved writes and the directory 
   t.strictSame([await disks.read(), disks.warnings], [{ last: 1, c: 1 }, []])
 })
 
-t.test('the last writes are saved on exit even if another peer merged the file and no snapshot fits', async (t) => {
+t.test('the last writes are saved on exit even if the file was merged and the disk is nearly full', async (t) => {
   const disks = new Disks(t)
   const code = `import fs from 'node:fs'
     import { syncBuiltinESMExports } from 'node:module'

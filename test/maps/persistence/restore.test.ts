@@ -24,7 +24,7 @@ async function diverge(disks: Disks, deletionMS?: number) {
 const merged = { mode: 'new', c: 105 }
 
 for (const deletionMS of [undefined, 10_000]) {
-  t.test(`the newest saved data wins, however late its peer rejoins (deletionMS: ${deletionMS})`, async (t) => {
+  t.test(`the newest saved data wins, even if it returns months later (deletionMS: ${deletionMS})`, async (t) => {
     const disks = new Disks(t)
     await diverge(disks, deletionMS)
     disks.pass(7 * day)

@@ -37,7 +37,7 @@ t.test('runs every push in order even while requests time out and the agent stal
   t.strictSame(lost, [])
 })
 
-t.test('no push is lost when two mappers overload one agent using a target and the "all" selector', async (t) => {
+t.test('no push is lost when two mappers overload the same agent', async (t) => {
   const { cluster, sim, mapper, sent, lost } = await post(1, 1, () => ({ prefetch: 64 }))
   const other = new Mapper(cluster.peer(1))
   for (const i of numbers(700)) {
@@ -91,7 +91,7 @@ t.test('a mapper rejects a push while 100,000 are pending', async (t) => {
 })
 
 for (const isBack of [true, false]) {
-  t.test(`a killed agent's backlog ${isBack ? 'runs after its restart' : 'is eventually reported'}`, async (t) => {
+  t.test(`a dead agent's backlog ${isBack ? 'runs after its restart' : 'is reported as lost'}`, async (t) => {
     const { cluster, sim, mapper, lost } = await post(5_000, 1, () => ({ prefetch: 1 }), { agent_timeout: 5 })
     for (const i of numbers(1_030)) mapper.push('/mail/send', i)
     await sim.run(100)

@@ -20,7 +20,7 @@ t.test("a push ignores the mapper's default timeout, but is reported as lost if 
   t.match(lost[0], { type: '/mail/send', token: /^[0-9a-f]{32}$/, message: /^a push of "\/mail\/send" / })
 })
 
-t.test('an unserializable payload makes push() throw, and a request with no callback emit an error', async (t) => {
+t.test('an unserializable payload throws in push(), and emits an error in a callback-less request()', async (t) => {
   const { sim, mapper, lost } = await post(1, 1)
   const payload = { onSent(): void {} }
   t.throws(() => mapper.push('/mail/send', payload), { code: 'ERR_VALUE', message: /onSent/ })
@@ -66,7 +66,7 @@ t.test('an agent that shuts down returns its queued pushes, which the mapper sen
 })
 
 for (const part of ['agent', 'peer'] as const) {
-  t.test(`an agent runs a stopped mapper's pushes, and reports unfinished ones when the ${part} stops`, async (t) => {
+  t.test(`pushes outlive their mapper, and unfinished ones are reported when the ${part} stops`, async (t) => {
     const { cluster, sim, mapper, sent, errors, lost } = await post(200, 1, oneAtATime)
     for (const i of numbers(4)) mapper.push('/mail/send', i)
     await mapper.stop()
@@ -102,7 +102,7 @@ t.test("a push that the agent's security policy denies is reported as an error",
   t.strictSame(facts(lost), [[1, 'ERR_DENIED', false]])
 })
 
-t.test("a push sent by an action outlives that action's deadline", async (t) => {
+t.test("a push sent by an action still completes after that action's deadline", async (t) => {
   const { sim, mapper, sent, errors } = await post(500, 1)
   mapper.request('/mail/forward', 'on', { timeout: 100 }, () => undefined)
   await sim.run(1_000)

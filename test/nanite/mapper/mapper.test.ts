@@ -108,7 +108,7 @@ t.test('payloads and results can be any serializable value', async (t) => {
   t.strictSame(job.missing, [{ agent: name, reason: 'ERR_VALUE' }])
 })
 
-t.test("an offline_failsafe request uses the mapper's timeout, with a warning if that is the default", async (t) => {
+t.test('an offline_failsafe request times out, and warns if it used the default timeout', async (t) => {
   const cluster = await SimulatedAgents.of(0, undefined, { offline_failsafe: true, timeout: 300 })
   const short = cluster.ask('/nobody/knows')
   const usual = cluster.ask('/nobody/knows', '', { offline_failsafe: true }, new Mapper(cluster.peer(0)))

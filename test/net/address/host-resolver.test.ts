@@ -92,7 +92,7 @@ t.test('runs one lookup per host at a time, and backs off after each failure', a
   t.strictSame(begun, [600, 1_700, 3_300, 4_900, 6_500, 8_100])
 })
 
-t.test('a slow failed lookup backs off for its duration, and such hosts are retried one at a time', async (t) => {
+t.test('after a slow lookup fails, the retry waits just as long, and retries run one at a time', async (t) => {
   const { names, asked, answer, at } = slowSystem()
   const ask = (host: string): void => names.find(host, 0, Infinity, () => undefined)
   for (const host of ['a', 'b']) ask(host)

@@ -54,7 +54,7 @@ t.test("extra acknowledgments don't enlarge the window", async (t) => {
   t.ok(window.isFull)
 })
 
-t.test('the receiver acknowledges every bytesPerAck bytes, and carries the remainder over', async (t) => {
+t.test('the receiver sends one acknowledgment per bytesPerAck bytes, regardless of read sizes', async (t) => {
   const window = new CompressionWindow()
   const reads = [bytesPerAck - 1, 1, 2.5 * bytesPerAck, 0.5 * bytesPerAck]
   t.strictSame(
@@ -63,7 +63,7 @@ t.test('the receiver acknowledges every bytesPerAck bytes, and carries the remai
   )
 })
 
-t.test('a sender with a full window waits for acknowledgments, and reports the peer if none arrive', async (t) => {
+t.test('a sender with a full window waits for acknowledgments, then reports the peer as unresponsive', async (t) => {
   const sender = await open(t, { pingAfterMs: 20, sweepIntervalMs: 10 })
   const reader = await connectReader(t, sender.port, '00000000000000aa', true)
   sender.transport.sendFrame(reader.name, [frame], true)

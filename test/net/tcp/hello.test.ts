@@ -30,7 +30,7 @@ t.test('a truncated hello message is rejected, and additional fields are ignored
   t.strictSame(decodeHello(Buffer.concat([frame, Buffer.from('\x02x')])), hello)
 })
 
-t.test("the compress option is encoded in the serial number's top bits", async (t) => {
+t.test("the compress option is encoded in the top bits of the hello message's serial number", async (t) => {
   for (const [compress, word] of [
     [false, 0x3eed_beef],
     [undefined, 0xbeed_beef],
@@ -43,7 +43,7 @@ t.test("the compress option is encoded in the serial number's top bits", async (
   }
 })
 
-t.test("a serial number sent by an earlier release doesn't enable compression", async (t) => {
+t.test('a hello message from an earlier release never enables compression', async (t) => {
   const frame = Buffer.from(frameOf(encodeHello(hello)))
   for (const serial of [1, 2 ** 30, 2 ** 31 - 1]) {
     frame.writeUInt32BE(serial, 9)
@@ -51,7 +51,7 @@ t.test("a serial number sent by an earlier release doesn't enable compression", 
   }
 })
 
-t.test('an optional byte after the name overrides the compression bits, and unknown values mean off', async (t) => {
+t.test('an optional trailing byte overrides the compression flags, and unknown values disable it', async (t) => {
   for (const [byte, compress] of [false, undefined, true, false].entries()) {
     t.strictSame(decodeHello(Uint8Array.of(...frameOf(encodeHello(hello)), byte)), { ...hello, compress })
   }

@@ -67,7 +67,7 @@ t.test('a socket stays paused for an extra event loop iteration after a read far
   t.notOk(socket.isPaused, 'at the end of the next iteration')
 })
 
-t.test('compressed input is processed in small pieces, and promise callbacks count toward the budget', async (t) => {
+t.test('compressed input is read in small pieces, and the time budget includes promise callbacks', async (t) => {
   let now = 0
   const [limit, socket] = [new InputLimit(5, () => now), new FakeSocket()]
   function expand(piece: Buffer): number {

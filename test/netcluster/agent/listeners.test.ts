@@ -89,7 +89,7 @@ t.test('patterns still match when there are more event names than the match cach
   t.equal(calls, 5_000)
 })
 
-t.test('a RegExp pattern matches like a stateless test(), and can be removed with an equal RegExp', async (t) => {
+t.test('a global RegExp matches on every call, and can be removed by passing an equal RegExp', async (t) => {
   const listeners = new PatternListeners()
   const heard: string[] = []
   const listener = ({ event }: { event: string }): unknown => heard.push(event)

@@ -7,16 +7,20 @@ import { isWindows } from '../../fixtures/platform.js'
 
 const options = { skip: isWindows && 'Windows has no message count file' }
 
-t.test("readAndDelete() returns the last count only once, even if the writer wasn't closed", options, async (t) => {
-  const folder = await socketFolder(t)
-  const written = new MessageCountFile(folder, 'a')
-  t.teardown(() => written.close({ isNeeded: true }))
-  for (const count of [1, 2 ** 40]) written.write(count)
-  t.strictSame(
-    [new MessageCountFile(folder, 'a').readAndDelete(), new MessageCountFile(folder, 'a').readAndDelete()],
-    [2 ** 40, 0],
-  )
-})
+t.test(
+  'readAndDelete() returns the latest count once, even if the file is still open for writing',
+  options,
+  async (t) => {
+    const folder = await socketFolder(t)
+    const written = new MessageCountFile(folder, 'a')
+    t.teardown(() => written.close({ isNeeded: true }))
+    for (const count of [1, 2 ** 40]) written.write(count)
+    t.strictSame(
+      [new MessageCountFile(folder, 'a').readAndDelete(), new MessageCountFile(folder, 'a').readAndDelete()],
+      [2 ** 40, 0],
+    )
+  },
+)
 
 t.test("warns once if the directory isn't writable", options, async (t) => {
   const tally = new MessageCountFile(`${await socketFolder(t)}/missing`, 'a')

@@ -248,7 +248,7 @@ t.test('a server reports how many messages it missed, rather than how many batch
   t.strictSame(reports, [`missed 1000 messages from the server ${one.address}`])
 })
 
-t.test("an overloaded server retries its welcome event, and reports the messages that it couldn't send", async (t) => {
+t.test("an overloaded server retries its welcome message, and reports messages it couldn't send", async (t) => {
   const one = await inNetwork(t)
   const reports: string[] = []
   one.on('error', ({ message }) => reports.push(message))

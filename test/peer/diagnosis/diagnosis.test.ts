@@ -178,7 +178,7 @@ t.test('a peer warns if its seed function uses queue.peers() but the result lack
   }
 })
 
-t.test('a peer warns if queue.peers() keeps listing it twice, but not if the duplicate expires', async (t) => {
+t.test('a peer warns if queue.peers() keeps listing its address twice, but not if it is temporary', async (t) => {
   for (const [listedMs, warnings] of [
     [10_000, 0],
     [Infinity, 1],
@@ -197,7 +197,7 @@ t.test('a peer warns if queue.peers() keeps listing it twice, but not if the dup
   }
 })
 
-t.test('a peer does not warn that it is missing from queue.peers() if the queue responds once and hangs', async (t) => {
+t.test('a peer does not warn that queue.peers() omits it if all queries after the first one hang', async (t) => {
   const world = new World()
   let calls = 0
   const peers = async () => (++calls === 1 ? [] : new Promise(() => undefined))
@@ -223,7 +223,7 @@ t.test('blocked UDP is not reported if the other peer is also unresponsive over 
   await world.stop()
 })
 
-t.test('a peer warns when blocked TCP delays keys or map entries, and the problem clears on arrival', async (t) => {
+t.test('a peer warns if blocked TCP delays keys or map entries, and recovers once they arrive', async (t) => {
   for (const isShared of [false, true]) {
     const { log, sim, peer, kinds } = await simulated(2)
     sim.network.set({ streams: false })
@@ -254,7 +254,7 @@ t.test('a long transfer causes no warning as long as it makes progress', async (
   await world.stop()
 })
 
-t.test("missing state causes no network warning if the writer's process is paused", async (t) => {
+t.test("a peer does not blame the network for delayed keys if the writer's process is paused", async (t) => {
   const { log, sim, peer } = await simulated(2, { phi: { acceptablePauseMS: 60_000 } })
   sim.network.set({ streams: false })
   peer(0).set('large', new Uint8Array(5_000))
@@ -302,7 +302,7 @@ t.test('a peer reports blocked UDP, and other peers see the problem appear and c
   t.strictSame([kinds(0, 2), log.infos.length > 0], [[], true])
 })
 
-t.test("if a peer's address is unreachable, both peers report that instead of blocked UDP", async (t) => {
+t.test("if a peer's address is unreachable, both peers warn about the address, not blocked UDP", async (t) => {
   const world = new World()
   const a = member(world, 9_000)
   const b = member(world, 9_001, [':9000'])

@@ -223,7 +223,7 @@ t.test('off(pattern) removes the listener from the pattern itself, not from the 
   }
 })
 
-t.test('eventNames() lists each name that has listeners once, in its original form', async (t) => {
+t.test('eventNames() returns each event name once, in the form in which it was registered', async (t) => {
   const emitter = new Speaker()
   const names = ['say:a', 'say:a:b', 'say:a:c:d', 'say:constructor', 'say:*', ['own', Symbol('own')]]
   for (const name of [...names, ...names]) emitter.on(name, () => undefined)
@@ -335,7 +335,7 @@ long('on(), emit() and removeAllListeners() match patterns the same way as hear(
 })
 
 for (const options of [true, { async: true }, { nextTick: true }, { nextTick: true, promisify: true }] as const) {
-  t.test(`listeners with ${JSON.stringify(options)} are deferred, respect call limits and report errors`, async (t) => {
+  t.test(`listeners added with ${JSON.stringify(options)} run asynchronously and report errors`, async (t) => {
     const emitter = new Speaker()
     const heard: string[] = []
     const hearing = (who: string) => () => heard.push(`${who} ${emitter.event}`)

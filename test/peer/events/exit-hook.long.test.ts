@@ -59,7 +59,7 @@ const network = 'a key for this test'
 
 for (const options of [{}, { udp: false }, { network }, { network, udp: false }]) {
   for (const count of [1, 300]) {
-    t.test(`${count} events and writes just before process.exit() arrive (${JSON.stringify(options)})`, async (t) => {
+    t.test(`process.exit() flushes ${count} pending events and writes (${JSON.stringify(options)})`, async (t) => {
       const peers = await servers(t, 3, options)
       const heard = peers.map((peer) => {
         const numbers: unknown[] = []
@@ -246,7 +246,7 @@ t.test('process.exit() stops waiting for a paused peer even under fake timers', 
   t.match((await runBesidePaused(t, {}, code)).stderr, /ERR_STOPPED/)
 })
 
-t.test('without UDP, process.exit() warns if a paused peer has not read even a small event', onLinux, async (t) => {
+t.test('without UDP, process.exit() warns about even a small event to a paused peer', onLinux, async (t) => {
   const { stderr } = await runBesidePaused(t, { udp: false }, `peer.say('e')`)
   t.match(stderr, /ERR_STOPPED.*is exiting before .* has sent all its events/)
 })

@@ -75,7 +75,7 @@ for (const isFounder of [true, false]) {
   )
 }
 
-t.test('an isolated peer is not ready if two former members reject it, as after a missed key rotation', async (t) => {
+t.test('an isolated peer is not ready if two former cluster members reject its credentials', async (t) => {
   const { world, refusing, gossip } = refusals(['a:1', '10.0.0.1:1', 'b:1'])
   gossip.isComplete = true
   world.dead = { 'a:1': 'a:1', '10.0.0.1:1': 'a:1', 'b:1': 'b:1' }
@@ -90,7 +90,7 @@ t.test('an isolated peer is not ready if two former members reject it, as after 
   t.equal(refusing.notReadyReason, undefined)
 })
 
-t.test('a rejection makes an isolated founder unready unless it has known its seeds for at least 30 s', async (t) => {
+t.test('a rejected, isolated founder is ready only if it has known its seeds for at least 30 s', async (t) => {
   for (const [listedAt, isReady] of [
     [Infinity, false],
     [40_000, false],
@@ -104,7 +104,7 @@ t.test('a rejection makes an isolated founder unready unless it has known its se
   }
 })
 
-t.test('after running for 30 s, an isolated peer stays ready if one seed rejects it, but not two', async (t) => {
+t.test('an isolated peer that has run for 30 s stays ready if one seed rejects it, not if two do', async (t) => {
   const { world, refusing } = refusals(['a:1', 'b:1'])
   for (world.now = 30_000; world.now < 300_000; world.now += 1_000) refusing.add('a:1', foreign, 'cluster')
   t.equal(refusing.notReadyReason, undefined)
@@ -117,7 +117,7 @@ t.test('after running for 30 s, an isolated peer stays ready if one seed rejects
   t.match(refusing.notReadyReason, /a:1/, 'a restart makes it a new peer')
 })
 
-t.test('a peer that was rejected at startup tolerates a rejection only after it has been ready for 30 s', async (t) => {
+t.test('a peer rejected at startup must be ready for 30 s before it tolerates a new rejection', async (t) => {
   const { world, refusing } = refusals(['a:1'])
   const obstacleAt = (now: number) => {
     world.now = now
@@ -157,7 +157,7 @@ t.test('seed addresses with the same port are counted once if they may belong to
   }
 })
 
-t.test('a rejection expires unless it recurs', async (t) => {
+t.test('a peer becomes ready again once its seed has stopped rejecting it for 30 s', async (t) => {
   const { world, refusing } = refusals(['a:1'])
   refusing.add('a:1', foreign, 'cluster')
   world.now = 31_000
@@ -195,7 +195,7 @@ t.test('/readyz and the peer:rejected event report why a seed rejects the peer',
   t.match(await refused(t, {}, { network: key }), /^closed the connection before its hello/)
 })
 
-t.test('words in the cluster name do not affect how a rejection is classified', async (t) => {
+t.test('a cluster name mismatch is classified correctly even if the name has words such as "key"', async (t) => {
   for (const name of ['connections', 'signup', 'key', 'more than', 'clocks differ']) {
     const seed = await new Telepathine(0, [], { cluster: `${name}-prod` }).start().ready()
     t.teardown(() => seed.stop())

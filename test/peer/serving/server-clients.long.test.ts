@@ -85,7 +85,7 @@ t.test('connections that have sent nothing count toward maxConnections, and can 
   }
 })
 
-t.test('a peer that is slow to identify itself frees its maxConnections slot and never reaches the app', async (t) => {
+t.test('a connection stops counting toward maxConnections once it identifies itself as a peer', async (t) => {
   const server = createServer((_, response) => response.end('hello'))
   server.maxConnections = 1
   const { dial, greets, count, accepted } = await share(t, server)

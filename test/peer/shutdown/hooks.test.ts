@@ -76,7 +76,7 @@ t.test('while the last peer shuts down, a running job can still use services, jo
   await t.rejects(work.request('double', 1), { message: /dispatcher was stopped/ })
 })
 
-t.test('a peer keeps serving during drainMS, then gives up leadership and lets others take new calls', async (t) => {
+t.test('a peer serves calls during drainMS, then gives up leadership and stops taking new calls', async (t) => {
   const { sim, peer, work, other, sleep, lines } = await clusterOf(2)
   let isLeading = false
   work.lead('chief', async ({ signal }) => {
@@ -101,7 +101,7 @@ t.test('a peer keeps serving during drainMS, then gives up leadership and lets o
   t.strictSame([await slow, lines], ['done', []])
 })
 
-t.test('after the grace period, aborted tasks are reported, and waiting calls and jobs are returned', async (t) => {
+t.test('when the grace period expires, losses are logged, jobs requeued and waiting calls rerouted', async (t) => {
   const { sim, peer, work, other, stop, lines } = await clusterOf(2)
   const stuck = defineEntity('stuck', { methods: { never } })
   t.equal(new Entities(work, stuck).stats.open, 0)
@@ -140,7 +140,7 @@ t.test('the last entity host does not start a queued method call after the grace
   t.strictSame([begun, lossesOf(peer)], [1, { calls: 1 }])
 })
 
-t.test('shutdown does not wait the whole grace period for an endless loop of calls outside any handler', async (t) => {
+t.test('a loop that makes calls outside any handler does not use up the whole grace period', async (t) => {
   const { work, sleep, stop, lines } = await clusterOf(1)
   const accounts = new Entities(work, account)
   work.serve('slow', () => sleep(30))
@@ -352,7 +352,7 @@ t.test('a handler that calls stop() can still respond, and awaiting stop() there
   await stop()
 })
 
-t.test('start() interrupts a graceful shutdown, and a graceful stop() during startup stops the layers', async (t) => {
+t.test('start() interrupts a graceful shutdown, and stop() during startup stops the dispatcher', async (t) => {
   const { sim, peer, work, queue } = await clusterOf(1)
   work.serve('job', never, { durable: true })
   await work.enqueue('job')

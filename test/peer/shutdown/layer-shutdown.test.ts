@@ -40,7 +40,7 @@ for (const [when, earlier] of Object.entries(earlierStops)) {
   })
 }
 
-t.test('an agent that stops during drainMS accepts only local requests, until its running ones finish', async (t) => {
+t.test('an agent stopped during drainMS serves only local requests while it finishes running ones', async (t) => {
   const { sim, peer, sleep } = await setUp()
   class Who extends Actor {
     static override expose = ['index']
@@ -114,7 +114,7 @@ t.test('the last entity host accepts remote calls during shutdown if a running h
   t.equal(await answer, 7)
 })
 
-t.test('in-memory entity state survives while a stopping host finishes a call and the other host exits', async (t) => {
+t.test('in-memory entity state stays available to a running call while both hosts are stopping', async (t) => {
   const sim = new Simulation({ peers: 2 })
   const [work, other] = sim.peers.map((peer) => new Dispatcher(peer))
   const type = defineEntity('count', { state: () => 0, methods: { add: (entity) => ++entity.state } })
@@ -139,7 +139,7 @@ for (const [url, methodMs, limit] of [
   [undefined, 20, 'timeoutMS'],
   ['memory:', 1_500, 'grace'],
 ] as const) {
-  t.test(`entities with ${methodMs} ms methods move while a stuck call delays shutdown until ${limit}`, async (t) => {
+  t.test(`a stuck call does not block the handoff of entities (${methodMs} ms methods, ${limit})`, async (t) => {
     const sim = new Simulation({ peers: 3 })
     const queue = url && (await openQueue(url))
     const [work, next, caller] = sim.peers.map((peer) => new Dispatcher(peer, { queue }))
@@ -183,7 +183,7 @@ for (const timeoutMS of [1_000, 5_000, 20_000]) {
   })
 }
 
-t.test('if a dispatcher uses up timeoutMS, the peer waits another second for its writes to be confirmed', async (t) => {
+t.test('if stopping a dispatcher uses up timeoutMS, the peer gets 1 s more to confirm its writes', async (t) => {
   const { sim, peer, work, sleep } = await setUp()
   work.serve('slow', () => sleep(60_000))
   void work.request('slow').catch(() => undefined)
@@ -196,7 +196,7 @@ t.test('if a dispatcher uses up timeoutMS, the peer waits another second for its
   t.equal(Math.round((sim.now() - began) / 1_000), 11)
 })
 
-t.test('idle entities are handed off even if waiting for a withdrawn service uses up timeoutMS', async (t) => {
+t.test('idle entities are handed off even if a call to a withdrawn service outlasts timeoutMS', async (t) => {
   const { sim, peer, work, other, sleep } = await setUp()
   const close = (entity) => sleep(4_000).then(() => (entity.state = 'closed'))
   const type = defineEntity('door', { state: () => 'open', close, methods: { look: ({ state }) => state } })

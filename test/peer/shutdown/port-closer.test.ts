@@ -61,7 +61,7 @@ t.test('during drainMS, responses have Connection: close, and keep-alive resumes
   t.equal(await ask(await peer.start().ready(), '/'), '200 keep-alive')
 })
 
-t.test('the port closes after serving a request during the grace period, unless it was a health check', async (t) => {
+t.test("during the grace period, the port closes after the first request that isn't a health check", async (t) => {
   const { peer, finish } = await holding(t)
   const stopped = peer.stop({ grace })
   for (let i = 0; i < 20; i++) t.equal(await ask(peer, '/own/readyz'), '503 close')

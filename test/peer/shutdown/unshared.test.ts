@@ -26,7 +26,7 @@ async function remediesOfStop(world: World, peer: Telepathine): Promise<unknown[
 
 for (const [kind, write] of Object.entries(writes)) {
   for (const seeds of ['list', 'function']) {
-    t.test(`stop() warns about ${kind} written before ready(), but not after (seed ${seeds})`, async (t) => {
+    t.test(`stop() warns only if ${kind} was written before ready() resolved (seed ${seeds})`, async (t) => {
       const world = new World()
       const servers = await world.cluster(2)
       let arrivals = 0

@@ -28,7 +28,7 @@ t.test('while the outcome stream is replayed, listeners are not called until the
   t.strictSame(seen, ['done', 'well'], 'later outcomes are reported immediately')
 })
 
-t.test('the cache keeps the first value of a claim, but the latest value of an outcome', async (t) => {
+t.test('the cache keeps the first claim to run a job, but the latest outcome of a job', async (t) => {
   const outcomes = new OutcomeCache(60_000)
   for (const name of [`${claimPrefix}x`, 'x']) {
     outcomes.add(name, bytes('one'))

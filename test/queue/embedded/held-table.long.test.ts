@@ -35,7 +35,7 @@ function shared() {
   return { present, old, take, lose, quarantine, kinds }
 }
 
-t.test("losing a worker before a quarantined job starts does not change the job's counters", async (t) => {
+t.test('a quarantined job uses no attempt if its worker is lost before the job starts', async (t) => {
   const { present, take, lose, quarantine, kinds } = shared()
   quarantine()
   t.match(take(present), { attempt: 3, losses: 2 })
@@ -68,7 +68,7 @@ t.test('the lost-worker count of a dead letter is reset when release 1.4.0 retri
   t.equal(present.firstReady('s')?.rank, 7, 'it has its priority again')
 })
 
-t.test('a job that release 1.4.0 fetched but did not start keeps its attempt if the worker is lost', async (t) => {
+t.test('a job that release 1.4.0 fetched but never started uses no attempt if its worker is lost', async (t) => {
   const { present, old, take, lose } = shared()
   const failed = take(old)
   transact(old, () => old.requeue(failed, 2, 0, 0))
@@ -78,7 +78,7 @@ t.test('a job that release 1.4.0 fetched but did not start keeps its attempt if 
   t.match(take(present), { attempt: 2, losses: 0 })
 })
 
-t.test('lost-worker counts left behind by release 1.4.0 are removed when the next process leaves', async (t) => {
+t.test('stale lost-worker counts from release 1.4.0 are deleted when any process is removed', async (t) => {
   const { present, old, take, lose, quarantine, kinds } = shared()
   quarantine()
   take(present)

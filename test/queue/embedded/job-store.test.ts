@@ -104,7 +104,7 @@ t.test('jobs fetched in one batch can be finished, requeued or dead-lettered ind
   t.end()
 })
 
-t.test('a job is requeued once, even if its process leaves in the same transaction', (t) => {
+t.test('a job is requeued only once, even if its process is removed in the same transaction', (t) => {
   const jobStore = new EmbeddedJobStore(new UndoableTable())
   inOne(jobStore, () => ['a', 'b', 'c'].forEach((token) => jobStore.add(job(token), 0)))
   const [a, b] = inOne(jobStore, () => jobStore.take('s', 'me', 3)) as [HeldJob, HeldJob]
@@ -125,7 +125,7 @@ t.test('a job is requeued once, even if its process leaves in the same transacti
   t.end()
 })
 
-t.test('a job does not use up an attempt when its process leaves gracefully', (t) => {
+t.test('a job does not use up an attempt when its worker process shuts down gracefully', (t) => {
   const jobStore = new EmbeddedJobStore(new UndoableTable())
   inOne(jobStore, () => jobStore.add(job('a'), 0))
   inOne(jobStore, () => jobStore.take('s', 'me', 1))

@@ -132,7 +132,7 @@ t.test('a long scan for the delayed jobs of one name does not block the event lo
   t.strictSame([tokens, second.next], [[['t1', 't2'], ['t4990']], undefined])
 })
 
-t.test('changes() lists the records changed since an earlier call, or undefined if that is unknown', async (t) => {
+t.test('changes() lists the records changed since an earlier call, unless it cannot determine them', async (t) => {
   const { engine, table } = opened()
   const { changes, replace } = engine.records
   const add = (name: string): Promise<number | undefined> => replace({ name, revision: 0, bytes: Uint8Array.of(1) }, [])

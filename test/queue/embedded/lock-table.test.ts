@@ -27,7 +27,7 @@ t.test('grants a lock in request order, with increasing fencing tokens', async (
   t.equal(locks.token('x', c as LockRequester), 200)
 })
 
-t.test('a withdrawn request does not get the lock', async (t) => {
+t.test('a cancelled lock request is never granted', async (t) => {
   const { locks, memory } = tableWith('p', 'q')
   const [first = 0, second = 0] = [a, b].map((user) => locks.request('x', user as LockRequester))
   locks.grantNext('x', 1)
@@ -51,7 +51,7 @@ t.test("passes a dead process's lock to the next waiting process that is alive",
   t.equal(locks.token('x', b as LockRequester), 6)
 })
 
-t.test('rejects a request for a lock written by a later release', async (t) => {
+t.test("rejects a lock request if the lock's record was written by a later release", async (t) => {
   const { locks, memory } = tableWith('p')
   memory.put(['lock', 'x'], [2, 'what came later'])
   t.throws(() => locks.request('x', a as LockRequester), { code: 'ERR_QUEUE', message: /later release/ })

@@ -6,7 +6,7 @@ for (const [paused, expected] of [
   [['mail'], 1],
   [['other'], 2],
 ] as const) {
-  t.test(`waits for the list of paused job names to reload before pulling a job (${paused[0]} paused)`, async (t) => {
+  t.test(`pulls no job while the list of paused job names is reloading ("${paused[0]}" is paused)`, async (t) => {
     let requests = 0
     let arrive
     let follow

@@ -114,7 +114,7 @@ t.test('the JetStream engine', { skip }, async (t) => {
     return (how) => others.publish(reply, how)
   }
 
-  await t.test('a dead letter can be retried even if its job was never acknowledged', async (t) => {
+  await t.test('a dead letter can be retried even if its original message was never acknowledged', async (t) => {
     const send = await halfBuried(t, 'again')
     const other = await engine(t, 'again')
     const arrivals = new EventEmitter()
@@ -324,22 +324,25 @@ t.test('the JetStream engine', { skip }, async (t) => {
     t.equal((await received(guest)).token, 'after')
   })
 
-  await t.test('requeue counts outlast the maximum delay, and outcomes outlast the ack timeout', async (t) => {
-    const nc = await plain(t)
-    const delaying = await open(server.url, { name: 'kept', keepMs: 1_000 })
-    t.teardown(() => delaying.close())
-    const jsm = await jetstreamManager(nc)
-    const { config } = await jsm.streams.info('kept_hops')
-    t.ok(config.max_age > 366 * 86_400_000 * 1e6, 'the longest delay is a year')
-    const outcomes = await jsm.streams.info('kept_outcomes')
-    t.ok(outcomes.config.max_age > 10_000 * 1e6, 'a job that is not acknowledged is delivered again after 10 s')
-    await delaying.add({ ...job('late'), delayMs: 50 })
-    const delivery = await received(delaying)
-    t.equal(delivery.attempt, 1)
-    await delaying.finish(delivery, done)
-    const hops = async (): Promise<number> => (await jsm.streams.info('kept_hops')).state.messages
-    await until(async () => (await hops()) === 0)
-  })
+  await t.test(
+    'requeue counts are kept beyond the maximum job delay, and outcomes beyond the ack timeout',
+    async (t) => {
+      const nc = await plain(t)
+      const delaying = await open(server.url, { name: 'kept', keepMs: 1_000 })
+      t.teardown(() => delaying.close())
+      const jsm = await jetstreamManager(nc)
+      const { config } = await jsm.streams.info('kept_hops')
+      t.ok(config.max_age > 366 * 86_400_000 * 1e6, 'the longest delay is a year')
+      const outcomes = await jsm.streams.info('kept_outcomes')
+      t.ok(outcomes.config.max_age > 10_000 * 1e6, 'a job that is not acknowledged is delivered again after 10 s')
+      await delaying.add({ ...job('late'), delayMs: 50 })
+      const delivery = await received(delaying)
+      t.equal(delivery.attempt, 1)
+      await delaying.finish(delivery, done)
+      const hops = async (): Promise<number> => (await jsm.streams.info('kept_hops')).state.messages
+      await until(async () => (await hops()) === 0)
+    },
+  )
 
   await t.test('reports a lost connection, unless the engine itself was closed', async (t) => {
     const lost: string[] = []

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { PossibleRedeliveries } from '../../../lib/queue/jetstream/possible-redeliveries.js'
 
-t.test('lastSequence resolves on reconnect, even after several disconnect events', async (t) => {
+t.test('the lastSequence promise resolves on reconnect, even after several disconnects', async (t) => {
   const jobs = new PossibleRedeliveries()
   jobs.onDisconnect()
   const first = jobs.lastSequence

@@ -129,7 +129,7 @@ t.test('requests messages for the free slots after a pull request expires', asyn
   t.equal(consumer.open, 0)
 })
 
-t.test('replaces its pull requests if one ends without a count of undelivered messages', async (t) => {
+t.test('replaces all pull requests if one ends without reporting how many messages it had left', async (t) => {
   const { consumer, puller } = pulling(t, 3)
   consumer.send('a')
   puller.releaseSlot()

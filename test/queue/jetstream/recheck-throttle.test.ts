@@ -10,7 +10,7 @@ t.test('delays each recheck by four times the duration of the previous check', a
   t.equal(rechecks.reserve(1_000, 1_010), 40, 'a pause leaves no backlog')
 })
 
-t.test('counts the time of overlapping checks only once', async (t) => {
+t.test('checks that overlap in time do not add up to a longer delay', async (t) => {
   const rechecks = new RecheckThrottle()
   t.strictSame([rechecks.reserve(0, 10), rechecks.reserve(0, 10)], [40, 40])
 })

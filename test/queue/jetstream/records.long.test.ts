@@ -84,7 +84,7 @@ t.test('schedule records on JetStream', { skip: missing('nats-server') ?? false 
     t.strictSame(await listed(reader.records), ['b=2'])
   })
 
-  await t.test('a reader detects a recreated stream, even if it is longer than the old one', async (t) => {
+  await t.test('a reader detects a recreated stream, even if it has more messages than the old one', async (t) => {
     const [writer, reader] = [await opened(t, 'lost'), await opened(t, 'lost')]
     await put(writer.records, 'old', 1)
     t.strictSame(await listed(reader.records), ['old=1'])
@@ -103,7 +103,7 @@ t.test('schedule records on JetStream', { skip: missing('nats-server') ?? false 
     t.strictSame(await listed(records), ['a=2', 'b=1'])
   })
 
-  await t.test('replace() rejects new jobs until the jobs of the previous update have been enqueued', async (t) => {
+  await t.test("replace() stores nothing if the previous update's jobs still have to be enqueued", async (t) => {
     const dying = await opened(t, 'left', () => Promise.reject(new Error('died')))
     const added: string[] = []
     const { records } = await opened(t, 'left', async ({ token }) => void added.push(token))

@@ -75,7 +75,7 @@ t.test('streams on a single server', { skip }, async (t) => {
     t.match((await jsm.streams.info('changed_jobs')).config, { max_msgs: 1_000, description: 'ours' })
   })
 
-  await t.test('opening a queue with ?replicas=3 fails, even if its streams already exist', async (t) => {
+  await t.test('?replicas=3 is rejected on a single server, even if the streams already exist', async (t) => {
     await opened(t, server.url, 'single')
     await t.rejects(open(`${server.url}?replicas=3`, { name: 'single', keepMs: hourMs }), {
       code: 'ERR_QUEUE',

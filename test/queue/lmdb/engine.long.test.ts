@@ -55,7 +55,7 @@ const job = (token: string) => {
   return { token, service: 's', bytes: new Uint8Array(10), delayMs: 0, priority: 0, isKeyed: false }
 }
 
-t.test('a consumer stays within its concurrency, whether jobs are finished, requeued or both', async (t) => {
+t.test('a consumer never exceeds its concurrency limit while jobs are finished and requeued', async (t) => {
   const { engine } = await openQueue(`file://${await folderOf(t)}`)
   const [count, concurrency] = [400, 7]
   const done = new Set<string>()
@@ -83,7 +83,7 @@ t.test('a consumer stays within its concurrency, whether jobs are finished, requ
   await engine.close()
 })
 
-t.test('settling a job while another is being fetched still frees its slot', async (t) => {
+t.test('finishing a job frees its slot even while another job is being fetched', async (t) => {
   const { engine } = await openQueue(`file://${await folderOf(t)}`)
   for (let i = 1; i <= 5; i++) await engine.add(job(`job-${i}`))
   const held: Delivery[] = []
@@ -99,7 +99,7 @@ t.test('settling a job while another is being fetched still frees its slot', asy
   await engine.close()
 })
 
-t.test('a job settled inside the delivery callback frees its slot only once', async (t) => {
+t.test('a job that is finished inside the delivery callback frees its slot only once', async (t) => {
   const { engine } = await openQueue(`file://${await folderOf(t)}`)
   for (let i = 0; i < 40; i++) await engine.add(job(`job-${i}`))
   let most = 0

@@ -116,7 +116,7 @@ t.test('falls back to unbatched transactions if lmdb is opened without the batch
   t.strictSame([await add(), await add(), count()], [false, false, 2])
 })
 
-t.test('retries batching writes after the first attempt fails to get the write lock in time', async (t) => {
+t.test('write batching resumes after a batch fails to get the write lock in time', async (t) => {
   const { database, add } = await counter(t, () => ({ getWriteTxnId: () => 0 }))
   t.equal(await add(), false)
   Reflect.deleteProperty(database, 'getWriteTxnId')

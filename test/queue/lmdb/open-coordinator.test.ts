@@ -72,7 +72,7 @@ t.test('of two waiting processes, the one with the lower id opens the directory 
   t.strictSame(order, ['first', 'second'])
 })
 
-t.test('opens the directory despite a dead process and an unresponsive one', async (t) => {
+t.test('dead or unresponsive processes do not prevent opening the queue directory', async (t) => {
   const path = await folder(t)
   const { neighbours } = await neighbourIn(t, path)
   if (!isWindows) {

@@ -24,7 +24,7 @@ t.test('batched statements on PostgreSQL', { skip: noPostgres ?? false }, async 
   t.teardown(() => server.remove())
   const newSchema = (): TestSchema => new TestSchema(server.url)
 
-  await t.test('a dependent job is counted as delayed while it is being moved out of the inbox table', async (t) => {
+  await t.test('a job with a dependency is counted as delayed while its inbox table row is locked', async (t) => {
     const schema = newSchema()
     const tap = await schema.open(t)
     await tap.engine.add(job('first'))
@@ -53,16 +53,19 @@ t.test('batched statements on PostgreSQL', { skip: noPostgres ?? false }, async 
     await until(() => received.length === 3)
   })
 
-  await t.test('enqueuing through a client wrapper outside a transaction warns about loss on failover', async (t) => {
-    const schema = newSchema()
-    const { engine } = await schema.open(t)
-    const client = await schema.connect()
-    t.teardown(() => client.end())
-    const transactions = createTransactions(engine, engine.setup, engine.notices)
-    const adapter = { query: (text: string, values: unknown[]) => client.query(text, values) }
-    t.strictSame(await captureWarnings(() => transactions.add(client, job('a'), undefined)), [])
-    t.match(await captureWarnings(() => transactions.add(adapter, job('b'), undefined)), [/a failover can lose/])
-  })
+  await t.test(
+    'enqueuing with a wrapped client outside a transaction warns that failover can lose the job',
+    async (t) => {
+      const schema = newSchema()
+      const { engine } = await schema.open(t)
+      const client = await schema.connect()
+      t.teardown(() => client.end())
+      const transactions = createTransactions(engine, engine.setup, engine.notices)
+      const adapter = { query: (text: string, values: unknown[]) => client.query(text, values) }
+      t.strictSame(await captureWarnings(() => transactions.add(client, job('a'), undefined)), [])
+      t.match(await captureWarnings(() => transactions.add(adapter, job('b'), undefined)), [/a failover can lose/])
+    },
+  )
   t.jobs = 4
 
   t.test('with 128 jobs in flight, batching needs at most one statement per two jobs', async (t) => {
@@ -82,7 +85,7 @@ t.test('batched statements on PostgreSQL', { skip: noPostgres ?? false }, async 
     t.ok(producer.statements + worker.statements <= jobs / 2, `${producer.statements + worker.statements} statements`)
   })
 
-  t.test('if the response that delivers a job is lost, the job is redelivered with the same attempt', async (t) => {
+  t.test('a job does not use up an attempt if the response that delivers it is lost', async (t) => {
     const tap = await newSchema().open(t)
     await tap.engine.add(job('a'))
     tap.loseAnswer('wants')
@@ -106,7 +109,7 @@ t.test('batched statements on PostgreSQL', { skip: noPostgres ?? false }, async 
     )
   })
 
-  t.test('a timed-out poll that reaches the server late does not release jobs delivered since', async (t) => {
+  t.test('a poll that reaches the server after timing out does not requeue newly delivered jobs', async (t) => {
     const schema = newSchema()
     const tap = await schema.open(t)
     let late = ''
@@ -123,7 +126,7 @@ t.test('batched statements on PostgreSQL', { skip: noPostgres ?? false }, async 
     t.strictSame(await schema.sql('select state, turn from @.jobs'), [{ state: 'held', turn: 1 }])
   })
 
-  t.test('a process that refuses connections loses its jobs immediately, but keeps its locks', async (t) => {
+  t.test('a process that refuses connections has its jobs redelivered, but keeps its locks', async (t) => {
     const [gone, heir] = await newSchema().pair(t)
     await Promise.all(['begun', 'parked'].map((token) => gone.engine.add(job(token))))
     const held = await receiving(gone.engine)
@@ -285,7 +288,7 @@ t.test('batched statements on PostgreSQL', { skip: noPostgres ?? false }, async 
     await until(async () => (await sorted())[0]?.waiting === 8_500)
   })
 
-  t.test('a process can hold 12,000 jobs, which are tracked in groups of at most 10,000', async (t) => {
+  t.test('a process can claim 12,000 jobs, which are tracked in groups of at most 10,000', async (t) => {
     const schema = newSchema()
     const tap = await schema.open(t)
     const insert = `insert into @.jobs (token, id, due, rank, state, service, bytes, holder)
@@ -317,7 +320,7 @@ t.test('batched statements on PostgreSQL', { skip: noPostgres ?? false }, async 
     t.strictSame(await schema.sql(`select from @.jobs where state <> 'ready'`), [])
   })
 
-  t.test('a poll releases locks that the process no longer knows about, but only in the given id range', async (t) => {
+  t.test("a poll releases a process's orphaned locks, but only those in the given ID range", async (t) => {
     const schema = newSchema()
     const tap = await schema.open(t)
     const { process } = tap.engine.notices
@@ -335,7 +338,7 @@ t.test('batched statements on PostgreSQL', { skip: noPostgres ?? false }, async 
     ['failed', 'directly'],
     ['failed', 'through the inbox'],
   ] as const) {
-    t.test(`reusing a ${fate} job's idempotency key ${way} updates its dependents in limited batches`, async (t) => {
+    t.test(`dependent jobs are updated in batches when a ${fate} job's key is reused ${way}`, async (t) => {
       const schema = newSchema()
       const tap = await schema.open(t)
       await schema.sql(`create table @.touched (by bigint);
@@ -435,7 +438,7 @@ t.test('batched statements on PostgreSQL', { skip: noPostgres ?? false }, async 
     await Promise.all(burst)
   })
 
-  t.test('a lock is still released if the release is batched with a poll', async (t) => {
+  t.test('releasing a lock works even if the request is batched with a poll', async (t) => {
     const schema = newSchema()
     const { engine } = await schema.open(t)
     const released = (await lock(engine))?.release()
@@ -535,7 +538,7 @@ t.test('batched statements on PostgreSQL', { skip: noPostgres ?? false }, async 
     t.strictSame([await changed(), await changed()], [undefined, []])
   })
 
-  t.test('a statement reads few pages of a large jobs table, even if planner statistics say it is empty', async (t) => {
+  t.test('a statement avoids a full scan of the jobs table, even with stale planner statistics', async (t) => {
     const schema = newSchema()
     const tap = await schema.open(t)
     const received = await receiving(tap.engine, 1)

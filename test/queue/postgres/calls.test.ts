@@ -12,7 +12,7 @@ t.test('a batch has at most one call per key, and is limited by count and size',
   t.strictSame([calls.take().length, calls.take().length], [1_000, 1])
 })
 
-t.test('calls that get no result from a statement move to the next batch', async (t) => {
+t.test('if a batch returns too few results, the remaining calls are sent in the next batch', async (t) => {
   const batches: number[][] = []
   const double = createBatchedFunction(async (items: number[]) => {
     batches.push(items)
@@ -33,7 +33,7 @@ t.test('a failed statement also rejects the queued calls, but later calls succee
   t.strictSame(await Promise.all([...late, echo('good')]), ['down', 'good'])
 })
 
-t.test('calls from different groups share a batch, or are sent round-robin if they are too large', async (t) => {
+t.test('small calls from different groups share a batch, and large ones are sent round-robin', async (t) => {
   const batches: string[][] = []
   const send = createBatchedFunction(async (items: string[]) => (batches.push([...items]), items))
   await Promise.all(['a1', 'b1', 'a2'].map((item) => send(item, 0, item.charAt(0))))

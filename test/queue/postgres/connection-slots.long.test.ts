@@ -111,28 +111,32 @@ const restart = t.test('operations wait for a restarting server, but shutdown do
   await Promise.all(stops)
 })
 
-const outage = t.test('operations stop waiting during a long outage, but wait in the next one', options, async (t) => {
-  const [server, relay] = await Promise.all([postgres(), Relay.open(t)])
-  relay.target = server.port
-  const queue = await openQueue(server.url.replace(`:${server.port}`, `:${relay.port}`))
-  t.teardown(() => queue.close().then(() => server.remove()))
-  const store = queue.store('s')
-  await server.kill()
-  t.equal(await endOf(store.get('a')), 'unsent')
-  const before = relay.connections
-  t.strictSame([await endOf(store.set('a', 1)), await endOf(queue.lock('l', () => 1))], ['unsent', 'unsent'])
-  t.ok(relay.connections - before < 50, 'a wait makes a hundred tries')
-  await server.start()
-  await until(async () => (await endOf(store.get('a'))) === 'done')
+const outage = t.test(
+  'operations fail fast during a long outage, but wait for the server again in the next',
+  options,
+  async (t) => {
+    const [server, relay] = await Promise.all([postgres(), Relay.open(t)])
+    relay.target = server.port
+    const queue = await openQueue(server.url.replace(`:${server.port}`, `:${relay.port}`))
+    t.teardown(() => queue.close().then(() => server.remove()))
+    const store = queue.store('s')
+    await server.kill()
+    t.equal(await endOf(store.get('a')), 'unsent')
+    const before = relay.connections
+    t.strictSame([await endOf(store.set('a', 1)), await endOf(queue.lock('l', () => 1))], ['unsent', 'unsent'])
+    t.ok(relay.connections - before < 50, 'a wait makes a hundred tries')
+    await server.start()
+    await until(async () => (await endOf(store.get('a'))) === 'done')
 
-  relay.target = await freePorts(1)
-  relay.reset()
-  const tries = relay.connections
-  const read = endOf(store.get('a'))
-  await until(() => relay.connections > tries + 5)
-  relay.target = server.port
-  t.equal(await read, 'done')
-})
+    relay.target = await freePorts(1)
+    relay.reset()
+    const tries = relay.connections
+    const read = endOf(store.get('a'))
+    await until(() => relay.connections > tries + 5)
+    relay.target = server.port
+    t.equal(await read, 'done')
+  },
+)
 
 t.test('failures while the PostgreSQL server stays up', options, async (t) => {
   const server = await postgres()

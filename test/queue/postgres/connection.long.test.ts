@@ -43,7 +43,7 @@ t.test('with a read-only PostgreSQL server', { skip: noPostgres ?? false }, asyn
     until(async () => refusal.message.test(String((await errorOf(write()))?.message)))
 
   for (const isBorrowed of [false, true]) {
-    await t.test(`writes reject with maybeExecuted: false on ${isBorrowed ? 'borrowed' : 'own'} pools`, async (t) => {
+    await t.test(`writes reject as not executed (${isBorrowed ? 'borrowed' : 'own'} connection pool)`, async (t) => {
       const [role, relay] = [await newRole(), await Relay.open(t)]
       relay.target = server.port
       const connectionString = role.url.replace(`:${server.port}/`, `:${relay.port}/`)

@@ -86,7 +86,7 @@ t.test('a waiter for a long-held lock backs off to the regular poll interval', a
   t.equal(counts.tries, 10)
 })
 
-t.test('when each holder keeps a lock for long, only the waiters near the front poll more often', async (t) => {
+t.test('if a lock is held for long periods, only the first few waiters poll at a higher rate', async (t) => {
   const { clock, counts, request } = sharedLock(t, 50)
   await request(50, 10_000)
   await clock.tickAsync(9_000)

@@ -199,7 +199,7 @@ t.test('opening a queue on PostgreSQL', { skip: noPostgres ?? false }, async (t)
       t.strictSame([await drained(), warnings], [['first', 'second'], []])
     })
 
-    await t.test('a job still waits for its dependency if that dependency is merged with a duplicate', async (t) => {
+    await t.test('a job still waits for a dependency that was enqueued twice with one idempotency key', async (t) => {
       await client.query('begin')
       const first = await work.enqueue('twin', '', { client, key: 'twin' })
       const second = await work.enqueue('note', 'second', { client, after: [first] })
@@ -233,7 +233,7 @@ t.test('opening a queue on PostgreSQL', { skip: noPostgres ?? false }, async (t)
       await client.query('rollback')
     })
 
-    await t.test('a job fails or warns if its failed dependency is deleted before the commit', async (t) => {
+    await t.test('a job is aborted, or runs with a warning, if its cancelled dependency is deleted', async (t) => {
       const [early, late] = [await work.enqueue('unserved', ''), await work.enqueue('unserved', '')]
       await work.cancel(early)
       const warnings = await captureWarnings(async () => {

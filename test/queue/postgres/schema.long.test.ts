@@ -83,7 +83,7 @@ t.test('sharing a schema with release 1.3.0', { skip: noPostgres ?? false }, asy
     ['upgraded from 1.2.0', functionsVersion, () => migrated(first.schemaSql, schemaSql)],
     ['upgraded and rolled back', functionsVersion, () => migrated(second.schemaSql, schemaSql, second.schemaSql)],
   ] as const) {
-    await t.test(`both releases work together without permission to migrate (schema ${origin})`, async (t) => {
+    await t.test(`both releases interoperate under a role that cannot migrate (schema ${origin})`, async (t) => {
       const schema = await migrate()
       const warnings = await captureWarnings(async () => {
         const [ours, theirs] = [await start(t, present, plainUrl, schema), await start(t, old, plainUrl, schema)]

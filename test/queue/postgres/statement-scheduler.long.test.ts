@@ -16,7 +16,7 @@ t.jobs = 5
 const backends = `select pid from pg_stat_activity where strpos(query, '/* telepathine') = 1`
 
 for (const route of ['directly', 'through PgBouncer']) {
-  t.test(`add() rejects if its standby wait is cancelled (${route})`, { skip: noPgbouncer ?? false }, async (t) => {
+  t.test(`add() rejects if its replication wait is cancelled (${route})`, { skip: noPgbouncer ?? false }, async (t) => {
     const server = await postgres()
     const database = route === 'directly' ? server : await pgbouncer(server)
     const engine = await open({ connectionString: database.url }, { name: 'q', keepMs: 60_000 })
@@ -60,32 +60,36 @@ for (const route of ['directly', 'through PgBouncer']) {
   })
 }
 
-t.test('an autocommit enqueue rejects if its standby wait is cancelled', { skip: noPostgres ?? false }, async (t) => {
-  const server = await postgres()
-  const schema = new TestSchema(server.url)
-  const engine = await openPostgres(server.url, { name: schema.name, keepMs: 60_000 })
-  const pool = new pg.Pool({ connectionString: server.url, onConnect: () => undefined })
-  const borrower = await openPostgres(pool, { name: schema.name, keepMs: 60_000 })
-  t.match(borrower.setup, { isBorrowed: true })
-  const [client, admin] = [await schema.connect(), await schema.connect()]
-  t.teardown(() =>
-    Promise.all([engine.close(), borrower.close().then(() => pool.end()), client.end(), admin.end()]).then(() =>
-      server.remove(),
-    ),
-  )
-  const alter = (how: string) => admin.query(`alter system ${how}`).then(() => admin.query('select pg_reload_conf()'))
-  const cancel = () => admin.query(`select pg_cancel_backend(pid) from pg_stat_activity where wait_event = 'SyncRep'`)
-  await alter(`set synchronous_standby_names = 'standby'`)
-  await until(async () => (await cancel()).rows.length > 0)
-  for (const [name, { transactions }] of Object.entries({ engine, borrower })) {
-    let result: unknown
-    const settle = (value: unknown): void => void (result = value)
-    void transactions?.add(client, job(name), undefined).then(settle, settle)
-    await until(() => cancel().then(() => result !== undefined))
-    t.match(result, { code: 'ERR_QUEUE', message: /standby was cancelled/ }, name)
-  }
-  await alter('reset synchronous_standby_names')
-})
+t.test(
+  'an autocommit enqueue rejects if the wait for replication is cancelled',
+  { skip: noPostgres ?? false },
+  async (t) => {
+    const server = await postgres()
+    const schema = new TestSchema(server.url)
+    const engine = await openPostgres(server.url, { name: schema.name, keepMs: 60_000 })
+    const pool = new pg.Pool({ connectionString: server.url, onConnect: () => undefined })
+    const borrower = await openPostgres(pool, { name: schema.name, keepMs: 60_000 })
+    t.match(borrower.setup, { isBorrowed: true })
+    const [client, admin] = [await schema.connect(), await schema.connect()]
+    t.teardown(() =>
+      Promise.all([engine.close(), borrower.close().then(() => pool.end()), client.end(), admin.end()]).then(() =>
+        server.remove(),
+      ),
+    )
+    const alter = (how: string) => admin.query(`alter system ${how}`).then(() => admin.query('select pg_reload_conf()'))
+    const cancel = () => admin.query(`select pg_cancel_backend(pid) from pg_stat_activity where wait_event = 'SyncRep'`)
+    await alter(`set synchronous_standby_names = 'standby'`)
+    await until(async () => (await cancel()).rows.length > 0)
+    for (const [name, { transactions }] of Object.entries({ engine, borrower })) {
+      let result: unknown
+      const settle = (value: unknown): void => void (result = value)
+      void transactions?.add(client, job(name), undefined).then(settle, settle)
+      await until(() => cancel().then(() => result !== undefined))
+      t.match(result, { code: 'ERR_QUEUE', message: /standby was cancelled/ }, name)
+    }
+    await alter('reset synchronous_standby_names')
+  },
+)
 
 t.test('with a limit of three connections', { skip: noPostgres ?? false }, async (t) => {
   const [server, relay] = await Promise.all([postgres(), Relay.open(t)])
@@ -123,18 +127,22 @@ t.test('with a limit of three connections', { skip: noPostgres ?? false }, async
   })
 })
 
-t.test('the engine recovers if dead connections use up its limit', { skip: noPostgres ?? false }, async (t) => {
-  const [server, relay] = await Promise.all([postgres(), Relay.open(t)])
-  relay.target = server.port
-  await sql(server.url, `create role few login password '${password}' connection limit 2`)
-  await sql(server.url, 'grant create on database postgres to few')
-  const connectionString = `postgres://few:${password}@127.0.0.1:${relay.port}/postgres`
-  const engine = await open({ connectionString }, { name: 'q', keepMs: 60_000 })
-  t.teardown(() => engine.close().then(() => server.remove()))
-  relay.forget()
-  await t.rejects(engine.add(job('a')), { code: 'ERR_QUEUE' })
-  await t.resolves(until(() => engine.add(job('b')).then(Boolean, () => sleep(250, false))))
-})
+t.test(
+  'the engine recovers if dead connections exhaust the connection limit',
+  { skip: noPostgres ?? false },
+  async (t) => {
+    const [server, relay] = await Promise.all([postgres(), Relay.open(t)])
+    relay.target = server.port
+    await sql(server.url, `create role few login password '${password}' connection limit 2`)
+    await sql(server.url, 'grant create on database postgres to few')
+    const connectionString = `postgres://few:${password}@127.0.0.1:${relay.port}/postgres`
+    const engine = await open({ connectionString }, { name: 'q', keepMs: 60_000 })
+    t.teardown(() => engine.close().then(() => server.remove()))
+    relay.forget()
+    await t.rejects(engine.add(job('a')), { code: 'ERR_QUEUE' })
+    await t.resolves(until(() => engine.add(job('b')).then(Boolean, () => sleep(250, false))))
+  },
+)
 
 t.test('during a database failure', { skip: noPostgres ?? false }, async (t) => {
   const server = await postgres()

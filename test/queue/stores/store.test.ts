@@ -98,7 +98,7 @@ t.test('an update that always conflicts rejects with ERR_BUSY and has no effect'
   t.equal(await store.get('k'), undefined)
 })
 
-t.test('limits the number and size of in-flight writes, and fails queued ones in an outage', async (t) => {
+t.test('limits in-flight writes by count and size, and rejects queued writes during an outage', async (t) => {
   await using queue = await openQueue('memory:')
   let [open, most, calls] = [0, 0, 0]
   const store = withStores(queue, (own) => ({

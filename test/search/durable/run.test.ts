@@ -82,7 +82,7 @@ const planted: Record<Exclude<Rule, 'quarantine' | 'bystander'>, (history: Durab
   leader: (history) => history.lockHolds.splice(1),
 }
 
-t.test('the model detects overlapping quarantined jobs, and a job that fails because another crashed', async (t) => {
+t.test("the model detects quarantined jobs that overlap, and a job failed by another job's crash", async (t) => {
   const history = await executePlan(killing)
   const broken = (): Rule[] => checkHistory(plan.world, history).findings.map(({ rule }) => rule)
   t.strictSame(broken(), [])
@@ -98,7 +98,7 @@ t.test('the model detects overlapping quarantined jobs, and a job that fails bec
   t.strictSame(broken(), ['bystander'])
 })
 
-t.test('a job that runs for a missed schedule time is a violation, unless the "missed" option allows it', async (t) => {
+t.test('catching up on missed scheduled runs is a violation unless the "missed" option allows it', async (t) => {
   const history = await executePlan({
     world: plan.world,
     steps: [

@@ -49,7 +49,7 @@ function judge(changes: Partial<typeof known>) {
   return { broken: [...broken], used: [...allowances.usedExceptions] }
 }
 
-t.test('an owner replaced for refusing connections may still emit an event that changes no state', async (t) => {
+t.test('a former owner that refuses connections may still emit an event that changes no state', async (t) => {
   t.strictSame(judge({}), { broken: [], used: ['gap:refuse'] })
   t.strictSame(judge({ later: ['missed', 3] }), { broken: [], used: [] }, 'only a run that needs it is counted')
 })

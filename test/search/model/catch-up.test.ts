@@ -61,7 +61,7 @@ t.test('an event that is reported as missed is no longer expected to arrive', as
   t.strictSame(stuckFor(60_000, facts).findings, [])
 })
 
-t.test('the catch-up deadline is waived for releases without pulls, for real processes, and in a fault', async (t) => {
+t.test('the catch-up deadline is waived for old releases, real processes and partitions', async (t) => {
   const facts = await factsOf(commands.keys)
   const released = facts.map((fact) => (fact.is === 'launched' && fact.by === 2 ? { ...fact, lacksPulls: true } : fact))
   const parted = await factsOf(commands.keys, 'receive', { op: 'partition', machines: [0] })
@@ -70,7 +70,7 @@ t.test('the catch-up deadline is waived for releases without pulls, for real pro
   }
 })
 
-t.test('on a low-bandwidth link, declaring a live peer dead is allowed only for releases without pulls', async (t) => {
+t.test('only old releases without pull replication may declare a peer on a slow link dead', async (t) => {
   const facts = await factsOf(commands.keys)
   const broken = (lacksPulls: boolean): string[] => {
     const planted = facts.flatMap((fact): Fact[] => {

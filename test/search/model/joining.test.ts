@@ -46,25 +46,25 @@ t.test('a peer may give up joining if its seed was recently rejected by another 
   t.strictSame(findings, [])
 })
 
-t.test('a peer must not give up joining once the rejection of its seed has expired', async (t) => {
+t.test('a peer must not give up joining if its seed was rejected more than 30 s earlier', async (t) => {
   const { facts, findings, joined } = await joinAfterRejection(31_000)
   t.match(joined, { isComplete: true })
   t.strictSame(findings, [])
   t.match(findingsIf({ isComplete: false }, joined, facts), gaveUp)
 })
 
-t.test("a peer must not give up joining if its seed's rejection expires well before the join timeout", async (t) => {
+t.test('a peer must not give up joining if its seed was rejected 28 s before the join started', async (t) => {
   const { facts, findings, joined } = await joinAfterRejection(28_000, [1], wait(3_000))
   t.strictSame(findings, [])
   t.match(findingsIf({ isComplete: false, at: joined!.at + 5_000 }, joined, facts), gaveUp)
 })
 
-t.test('the model reports no false violation for a join that starts shortly before a rejection expires', async (t) => {
+t.test('a join that starts 21 to 25 s after its seed was rejected causes no violation', async (t) => {
   for (let ms = 21_000; ms <= 25_000; ms += 250)
     t.strictSame((await joinAfterRejection(ms, [1], wait(10_000))).findings, [], `${ms} ms`)
 })
 
-t.test("a peer may give up joining if its seed's own seed was recently rejected", async (t) => {
+t.test('a peer may give up joining if its seed depends on another seed that was recently rejected', async (t) => {
   const { facts, findings } = await joinAfterRejection(15_000, [1], start(3, [2]), wait(10_000))
   t.match(
     facts.find(({ is, by }) => is === 'joined' && by === 4),
@@ -73,12 +73,12 @@ t.test("a peer may give up joining if its seed's own seed was recently rejected"
   t.strictSame(findings, [])
 })
 
-t.test('a peer must not give up joining because of a rejected peer that its seeds do not lead to', async (t) => {
+t.test('a peer must not give up joining because an unrelated peer was rejected', async (t) => {
   const { facts, joined } = await joinAfterRejection(20_000, [], wait(3_000))
   t.match(findingsIf({ isComplete: false }, joined, facts), gaveUp)
 })
 
-t.test('small link buffers extend the join deadline only for data that must be copied', async (t) => {
+t.test('with small send buffers, the join deadline grows with the size of the current data', async (t) => {
   const narrow: World = { ...plainWorld(['keys']), latencyMs: [20, 60], thresholds: { highWaterMarkBytes: 2_048 } }
   const set = (size: number): Step => ({
     op: 'run',

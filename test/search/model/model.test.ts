@@ -292,7 +292,7 @@ t.test('each rule detects the bugs that are injected into the recording of a cor
   }
 })
 
-t.test("a counter's writer ID may be reused after its holder releases it, but not after its holder dies", async (t) => {
+t.test("a counter's writer ID may be reused after its owner releases it, but not after a crash", async (t) => {
   t.strictSame(broken(handOff(3, true)(right)), [])
   const { id } = first(right, 'id:used')
   const { at } = right.at(-1) as Fact
@@ -314,7 +314,7 @@ t.test('a rule that is waived for older releases still applies to current peers'
   t.strictSame([isBlamed(1), isBlamed(5)], [true, false])
 })
 
-t.test('the rules for a sustained fault are waived if a second fault occurs at the same time', async (t) => {
+t.test('the checks for a long-lasting network fault are skipped if another fault overlaps it', async (t) => {
   const stalled = whileDeaf({ is: 'stalled', ms: 1_000 })
   for (const rule of ['deafPeer', 'healthyMembers', 'healthyWrites'] as const) {
     for (const plant of planted[rule].slice(0, 1)) t.strictSame(broken(stalled(plant(right))), [], rule)

@@ -31,7 +31,7 @@ t.test('a plan replays identically from JSON, and the internal thresholds are re
   t.strictSame(thresholds, before)
 })
 
-t.test('a value that expires during shutdown still hides the previous value if the clock goes back', async (t) => {
+t.test("if the clock goes back after a value expires during shutdown, its old value doesn't return", async (t) => {
   const plan = await readPlan<Plan>(new URL('../fixtures/expiry-during-stop.json', import.meta.url))
   t.strictSame((await run(plan)).findings, [])
 })

@@ -37,7 +37,7 @@ t.test('a crash that is not detected in time is reported once', async (t) => {
   t.strictSame(c.found, ['crashes are detected'])
 })
 
-t.test('a running peer that is declared dead again after it recovers adds two false positives', async (t) => {
+t.test('wrongly declaring a peer dead, then alive, then dead again adds two false positives', async (t) => {
   const c = harness()
   c.hears(failed)
   t.strictSame([c.check.falseDeaths, c.check.falseDeathReports], [1, 1])

@@ -46,7 +46,7 @@ t.test('no violation is reported if each call has one correct outcome, even afte
   t.equal(check.settledCount, 5)
 })
 
-t.test('a second outcome for a call is a violation, even if only the pending call count reveals it', async (t) => {
+t.test('a call that settles twice, or an incorrect count of pending calls, is a violation', async (t) => {
   const { check, found, made } = harness()
   made(1)
   check.recordExecution(1, 'b')

@@ -49,7 +49,7 @@ t.test('skipping an event without reporting it as missed is a violation', async 
   t.strictSame(c.found, ['missed events are reported'])
 })
 
-t.test('an expired event must be reported as missed, unless the reader is outdated or the sender died', async (t) => {
+t.test('an expired event must be reported as missed, except on old releases or if its sender died', async (t) => {
   const found = (change: (c: CheckHarness) => void): string[] => {
     const c = harness()
     c.said('e', '1', 1_000)
@@ -118,7 +118,7 @@ t.test("a new peer may miss earlier events that overflowed the sender's maxEvent
 })
 
 for (const isSilent of [false, true]) {
-  t.test(`losing a sender's only event ${isSilent ? 'silently is a' : 'with a report is no'} violation`, async (t) => {
+  t.test(`losing a sender's only event is ${isSilent ? 'a violation if silent' : 'OK if reported'}`, async (t) => {
     const sim = new Simulation({ peers: 2 })
     const member = sim.peers[1] as unknown as Record<'announce' | 'announceIn', (...args: string[]) => boolean>
     for (const method of isSilent ? (['announce', 'announceIn'] as const) : []) {

@@ -161,7 +161,7 @@ t.test('a value that was written several times may stay readable until the longe
   )
 })
 
-t.test('a later write does not extend the TTL of a copy that was received earlier', async (t) => {
+t.test("a reader's copy must expire on time, even if the writer has since removed the TTL", async (t) => {
   const c = harness()
   c.wrote('k', '1', 1_000)
   c.hears(c.set('k', '1'))
@@ -195,7 +195,7 @@ t.test('two writes of the same value may be reported in one batch', async (t) =>
   t.strictSame(c.found, [])
 })
 
-t.test("a TTL may be measured from the key's arrival only if its message could have been replayed", async (t) => {
+t.test('a TTL may start when the key arrives, but only if the network could have replayed it', async (t) => {
   const isViolated = (replayedAtMs: number, readAtMs: number): boolean => {
     const c = harness()
     c.nowMs = 1_000

@@ -90,7 +90,7 @@ function losesTo(rival: Partial<MapWrite>): Harness {
   return c
 }
 
-t.test('losing a value to an expired write with the same timestamp is counted, but is not a violation', async (t) => {
+t.test('a value lost to an expired write with an equal timestamp is counted, but is allowed', async (t) => {
   const c = losesTo({})
   c.reads({ id: undefined, stamp: 5 })
   t.strictSame([c.found, c.allowed], [[], 1])
@@ -98,7 +98,7 @@ t.test('losing a value to an expired write with the same timestamp is counted, b
   t.strictSame(c.found, ['deleted and replaced values stay away'], 'the value must not return')
 })
 
-t.test('losing a value to an older write, or to an expiry that is not due yet, is a violation', async (t) => {
+t.test('it is a violation if an older write replaces a value, or a value expires too early', async (t) => {
   for (const [rival, invariant] of [
     [{ stamp: 4 }, 'a later write wins'],
     [{ stamp: 4, isDeletion: true }, 'a later write wins'],

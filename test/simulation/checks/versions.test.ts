@@ -34,7 +34,7 @@ t.test('a decreasing version is a violation', async (t) => {
   }
 })
 
-t.test('versions may reset after the peer is forgotten or the observer restarts', async (t) => {
+t.test("a log's version may reset after its writer is forgotten or its reader restarts", async (t) => {
   const c = harness()
   c.observer.sees('peer1', { maxVersion: 5 })
   c.hears(c.set('k', 'v'))
@@ -47,7 +47,7 @@ t.test('versions may reset after the peer is forgotten or the observer restarts'
   t.strictSame(c.found, [])
 })
 
-t.test('a key that is missing although the reader has reached its version is a violation', async (t) => {
+t.test('it is a violation if a reader lacks a key from a log version that it has already reached', async (t) => {
   const c = harness()
   c.owner.sees('peer1', { maxVersion: 3 })
   c.owner.has('peer1', 'a', '1', 2)

@@ -36,7 +36,7 @@ t.test('protocol-only peers join, exchange keys and events, and leave', async (t
   t.strictSame(world.checker.violations, [])
 })
 
-t.test('a peer that restarts with an earlier clock replaces its old incarnation', async (t) => {
+t.test('a restarted peer replaces its old incarnation even if its clock has gone back', async (t) => {
   const { world, peers } = cluster(3)
   const [a, b] = peers as [BarePeer, BarePeer]
   b.set('old', Uint8Array.of(1))

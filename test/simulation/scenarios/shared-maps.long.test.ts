@@ -34,7 +34,7 @@ t.test('maps, counters and presence lists keep their guarantees under random fau
   }
 })
 
-t.test('a run passes if it loses a write to the known equal-timestamp issue, and the loss is counted', async (t) => {
+t.test("a write lost in a timestamp tie is counted as a known issue, and doesn't fail the run", async (t) => {
   const { isConverged, violations, figures } = await run(1099)
   t.strictSame([isConverged, violations], [true, []])
   t.ok(Number(figures.equalStampLosses) > 0)

@@ -2,7 +2,7 @@ import t from 'tap'
 import { PlaybackTiming, playbackMs } from '../../../simulation/watch/playback-timing.js'
 import { madeUpFilm } from '../fixtures/films.js'
 
-t.test('a busy millisecond gets more playback time than a quiet second', async (t) => {
+t.test('playback spends longer on a millisecond with many changes than on an idle second', async (t) => {
   const pace = new PlaybackTiming(madeUpFilm(50))
   t.ok(pace.toPlaybackMs(1) > pace.toPlaybackMs(1_000) - pace.toPlaybackMs(1))
   t.strictSame([pace.toVirtualMs(0), pace.toVirtualMs(playbackMs)], [0, 1_000])

@@ -57,7 +57,7 @@ t.test("the lower of the two machines' limits determines the throughput", async 
 })
 
 for (const [index, name] of (['sendBytesPerSecond', 'receiveBytesPerSecond'] as const).entries()) {
-  t.test(`with ${name}, datagrams take priority over a transfer, and are dropped once 50 ms are queued`, async (t) => {
+  t.test(`with ${name}, datagrams overtake TCP data, and are dropped beyond a 50 ms backlog`, async (t) => {
     const { world, network, a, b } = connected()
     network.throttle(index, { [name]: rate })
     sendSegments(a, b, 100)
@@ -81,7 +81,7 @@ t.test('a small frame overtakes a large one, after waiting for the two chunks th
   t.strictSame(times(b), [950, 10_010])
 })
 
-t.test('a throttled link buffers one chunk in the kernel, and emits drained as the backlog clears', async (t) => {
+t.test('a throttled link buffers one chunk in the kernel, and emits a drained event later', async (t) => {
   const { world, network, a, b } = connected()
   network.throttle(0, { sendBytesPerSecond: rate })
   sendSegments(a, b, 200)

@@ -14,7 +14,7 @@ function order(queue: SendQueue): number[] {
   return sizes
 }
 
-t.test('frames that fit in one chunk overtake larger frames, but both groups keep their own order', async (t) => {
+t.test('single-chunk frames overtake larger ones, but frames of the same kind stay in order', async (t) => {
   t.strictSame(order(queueOf([1_000_000, 65_537, 65_536, 1])), [65_536, 1, 1_000_000, 65_537])
 })
 

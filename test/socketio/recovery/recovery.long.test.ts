@@ -12,7 +12,7 @@ for (let seed = first; seed < first + count; seed++) {
   })
 
   for (const fault of ['kill', 'pause'] as const) {
-    t.test(`after a server ${fault}, a client gets every packet or is told it did not (seed ${seed})`, async (t) => {
+    t.test(`after a server ${fault}, clients get every packet or fail to recover (seed ${seed})`, async (t) => {
       const { flaws, recovered, refused } = await underFault(fault, seed, 200)
       t.strictSame(flaws, [])
       t.ok(recovered > 0 && refused > 0, `${recovered} recoveries, ${refused} rejections`)

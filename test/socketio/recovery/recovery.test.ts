@@ -83,7 +83,7 @@ t.test("a client doesn't recover while the server that stores its session is unr
   t.strictSame([client.isConnected, client.recovered], [true, false])
 })
 
-t.test('missed packets are replayed with the contents and room membership they had when emitted', async (t) => {
+t.test("replay uses the packet contents and the client's rooms from the time of the emit", async (t) => {
   const [cluster, client, a, b] = await setup()
   a.io.to('blue').emit('news', 'before the join')
   a.io.to('red').emit('news', 'before the leave')
@@ -176,7 +176,7 @@ t.test('a server hands off its sessions to another server when it closes or its 
 })
 
 for (const count of [2, 4]) {
-  t.test(`a session with packets from a departed server is recovered on ${count} new servers in turn`, async (t) => {
+  t.test(`a session survives moving across ${count} new servers after a packet's sender has left`, async (t) => {
     const [cluster, client, a, b, c] = await setup()
     b.io.emit('news', 1)
     for (const { io, peer } of [b, c]) await cluster.finish(io.close().then(() => peer.stop()))
@@ -236,7 +236,7 @@ t.test("a stalled server keeps its sessions if it only missed a packet for anoth
   t.equal(staying.read().got.at(-1), 3, 'a socket in the room of another still gets its packets')
 })
 
-t.test("a server can't recover a session if a sender joined, emitted and died while it was stalled", async (t) => {
+t.test("a stalled server can't recover a session if a sender joined, emitted and died meanwhile", async (t) => {
   const [cluster, client, a] = await setup()
   await cluster.drop(client)
   cluster.sim.pause(0, 20_000)
@@ -250,7 +250,7 @@ t.test("a server can't recover a session if a sender joined, emitted and died wh
   t.equal(outcome(await cluster.connect(a, client)), false)
 })
 
-t.test('a server closes its connections if it missed the last packets from a server that has died', async (t) => {
+t.test('a server disconnects its clients if it missed the last packets from a dead server', async (t) => {
   const [cluster, client, , b] = await setup()
   cluster.sim.pause(0, 40_000)
   await cluster.sim.run(38_000)
@@ -310,7 +310,7 @@ t.test('the only server in a cluster still recovers sessions after its peer has 
   t.ok((await cluster.connect(server, client)).recovered)
 })
 
-t.test('a new server closes a recovered connection on learning that it missed a packet in a partition', async (t) => {
+t.test('a server disconnects a recovered client on finding that it missed a packet in a partition', async (t) => {
   const [cluster, client, , , c] = await setup()
   await cluster.drop(client)
   cluster.sim.partition([0, 1], [2])
@@ -394,7 +394,7 @@ t.test("packets emitted while a peer restarts reach other servers' clients, whic
   t.strictSame([client.read().got, client.isConnected, client.isOpen], [[0, 1, 2], true, true])
 })
 
-t.test("a session left on a server while its peer was stopped can't be recovered right after a restart", async (t) => {
+t.test('recovery fails on a server whose peer has just restarted and may have missed packets', async (t) => {
   for (const isAway of [false, true]) {
     const [cluster, client, a, b] = await setup()
     await cluster.finish(a.peer.stop())
@@ -423,7 +423,7 @@ t.test("a client recovers on a server whose peer just restarted and hasn't reach
   t.strictSame(outcome(client.read()), [0, 1])
 })
 
-t.test('the only server in a cluster hands off its sessions to a server whose peer has just joined', async (t) => {
+t.test('a lone server hands off its sessions to a second server that has only just joined', async (t) => {
   const cluster = new VirtualCluster(1)
   await cluster.sim.run(3_000)
   const old = cluster.servers[0]!

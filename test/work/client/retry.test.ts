@@ -37,7 +37,7 @@ t.test('a call that never started is retried a limited number of times, even if 
   }
 })
 
-t.test('a call whose worker is lost gets up to three attempts if it is idempotent and sent no output', async (t) => {
+t.test('an idempotent call with no output yet gets up to three attempts if its workers are lost', async (t) => {
   const budget = new RetryBudget()
   const lost = { kind: 'lost' } as const
   t.equal(decideRetry(lost, newHistory(), budget), 'settle')
@@ -49,7 +49,7 @@ t.test('a call whose worker is lost gets up to three attempts if it is idempoten
   t.equal(decideRetry(lost, { ...newHistory(true), hasOutput: true }, budget), 'settle')
 })
 
-t.test('does not retry a call that every worker would reject', async (t) => {
+t.test('does not retry after a permanent rejection, such as a denied or malformed call', async (t) => {
   for (const why of [
     RejectionReason.denied,
     RejectionReason.keyReused,

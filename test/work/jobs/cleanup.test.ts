@@ -34,7 +34,7 @@ t.test('discardAll() discards more dead letters than fit in one batch', async (t
   t.strictSame(await work.queues(), [])
 })
 
-long('discardAll() does not report maybeExecuted: false if it fails after the first batch', async (t) => {
+long('discardAll() leaves maybeExecuted undefined if it fails after discarding the first batch', async (t) => {
   const { queue, work } = await withDead(t, 501, `file:${await folder(t)}`)
   const lists = queue.engine.lists!
   const page: typeof lists.page = (name, state, limit, from, manner) =>
@@ -47,7 +47,7 @@ long('discardAll() does not report maybeExecuted: false if it fails after the fi
   t.strictSame([error.code, error.maybeExecuted], ['ERR_QUEUE', undefined])
 })
 
-long('discardAll() counts at most 10,000 jobs in a dry run, but discards all even without pagination', async (t) => {
+long('discardAll() stops counting at 10,000 jobs in a dry run, but has no limit when discarding', async (t) => {
   const { queue, work } = await withDead(t, 10_001, `file:${await folder(t)}`)
   t.strictSame(await work.discardAll('mail', { dryRun: true }), { count: 10_000, isCut: true })
   Object.defineProperty(queue.engine, 'lists', { value: undefined })

@@ -73,7 +73,7 @@ t.test('there is no warning if the process starts to consume the jobs itself', a
   t.strictSame(await warnings(run), [])
 })
 
-t.test('a delayed job triggers the warning only once it is due, and does not suppress it for other jobs', async (t) => {
+t.test("a delayed job causes a warning only once it is due, without delaying other jobs' warnings", async (t) => {
   const { work, warnings } = await setUp()
   work.serve('sms', String)
   t.strictSame(

@@ -29,7 +29,7 @@ t.test('oldestDueAt reports the oldest due job even if newer jobs have a higher 
   t.hasStrict(await work.overview(), [{ waiting: 2, oldestDueAt: Math.floor(enqueuedAt!) }])
 })
 
-t.test('if an engine counts delayed jobs as running, isUnserved is true when such jobs have no worker', async (t) => {
+t.test('isUnserved is true for running jobs without a worker if they may actually be delayed jobs', async (t) => {
   const isUnserved = (delayed: number | undefined, running: number, workers: string[] = []): boolean =>
     buildOverview({ name: 'mail', waiting: 0, delayed, running, dead: 0 }, undefined, workers, 0).isUnserved
   t.ok(isUnserved(undefined, 25))

@@ -11,7 +11,7 @@ t.test('the requeue delay of a job that cannot be decoded doubles each time, up 
   t.end()
 })
 
-t.test('a job drops out of the count of unreadable jobs once it is no longer being redelivered', (t) => {
+t.test('an undecodable job is no longer counted once its redeliveries stop', (t) => {
   const jobs = new UnreadableJobs()
   for (const token of ['a', 'b']) jobs.add(token, 's', 0)
   jobs.add('c', 'other', 0)

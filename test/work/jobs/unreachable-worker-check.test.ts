@@ -72,7 +72,7 @@ t.test('progress() does not warn about a job that is still waiting in the queue'
   t.strictSame(await warnings(async () => work.progress(await work.enqueue('it'))), [])
 })
 
-t.test('there is no warning about a job that a worker in the cluster has claimed but has no slot for', async (t) => {
+t.test('there is no warning if a job is waiting for a slot on a worker in the cluster', async (t) => {
   const { world, add, worker, warnings } = await setUp()
   worker.work.serve('busy', forEver, { durable: true, concurrency: 1 })
   await world.settle(worker.work.push('busy'))
@@ -104,7 +104,7 @@ t.test('progress() warns about an unreachable worker even if the job was waiting
   t.equal((await warnings(() => work.progress(token))).length, 1)
 })
 
-t.test('progress() warns about an unreachable worker even if its job is always polled after another', async (t) => {
+t.test('progress() warns about an unreachable worker even if another job is always polled first', async (t) => {
   const { world, add, token, warnings } = await setUp()
   const { work } = await add()
   const waiting = await world.settle(work.enqueue('other'))

@@ -25,7 +25,7 @@ function engineOn(peer: Telepathine, process: string) {
   return { received, refused, end, send: (notice: Partial<QueueNotice>) => listener({ ...nothing, ...notice }) }
 }
 
-t.test('notifications of any size reach all other peers that use a queue, and no peers that do not', async (t) => {
+t.test('notifications of any size are sent to all other peers, except those without a queue', async (t) => {
   const sim = new Simulation({ peers: 7 })
   const without = sim.peers[6] as Telepathine
   const [sender, ...receivers] = sim.peers.slice(0, 6).map((peer, at) => engineOn(peer, `p${at}`))
@@ -44,7 +44,7 @@ t.test('notifications of any size reach all other peers that use a queue, and no
   t.equal(getPeerPort(without).counters.frames.received.messages, 0, 'an earlier release would reject them')
 })
 
-long('engines are notified when a crashed peer refuses connections, but not when one is silent or stops', async (t) => {
+long('engines are told about a peer that refuses connections, but not a silent or stopped one', async (t) => {
   const sim = new Simulation({ peers: 12 })
   const engines = sim.peers.map((peer, at) => engineOn(peer, `p${at}`))
   await sim.run(5_000)

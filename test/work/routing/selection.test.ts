@@ -35,7 +35,7 @@ t.test('every policy returns the only candidate, or undefined if there is none',
   }
 })
 
-t.test('prefers the worker with less total load, unless only the other has a free slot for the call', async (t) => {
+t.test('prefers the less loaded worker, unless it has no free slot and the busier worker does', async (t) => {
   const random = seededRandom(1)
   const streaming = place('streaming', { utilization: 5, serviceUtilization: 0.75 })
   for (const [utilization, chosen] of [

@@ -56,7 +56,7 @@ for (const [whose, opener, afterMs] of [
   })
 }
 
-t.test("a burst of entity calls or idle entity listeners does not keep callers from a worker's slots", async (t) => {
+t.test("entity calls and idle entity listeners do not make a worker's free slots look busy", async (t) => {
   const { sim, work, later, fill } = await setting()
   const Room = defineEntity('room', { state: () => ({}), methods: { wait: (_, ms: number) => later(0, ms) } })
   const rooms = work.map((each, index) => new Entities(each, Room, { host: index === 0 }))

@@ -56,12 +56,12 @@ t.test('after a clock jump is corrected, a schedule runs the occurrences that th
   t.strictSame([5, 6].map(step), [[], [6]], 'the time that came early has had its job')
 })
 
-t.test('a slightly slow clock does not trigger occurrences from when the schedule was paused', async (t) => {
+t.test('runs skipped while a schedule was paused stay skipped, even if a clock is slightly behind', async (t) => {
   const resumed = skipUntilNow({ lastMs: start, gaps: [] }, start + hourMs)
   t.equal(getDueRuns(seconds, resumed, at(start + hourMs - 5_000), rulesOf('all')), undefined)
 })
 
-t.test('no occurrence is due twice or early, however the clock jumps', async (t) => {
+t.test('a scheduled run is never due twice or early, even if the clock jumps at random', async (t) => {
   const step = fc.record({
     nowMs: fc.integer({ min: 0, max: 60 }).map((n) => start + n * 7_300),
     missed: fc.constantFrom<MissedRunPolicy>('last', 'all', 'none'),

@@ -112,7 +112,7 @@ for (const missed of ['last', 'all', 'none'] as const) {
 }
 
 for (const isDefinedAhead of [false, true]) {
-  t.test(`a schedule ${isDefinedAhead ? 'defined' : 'run'} with a fast clock resumes once it is fixed`, async (t) => {
+  t.test(`a schedule ${isDefinedAhead ? 'defined' : 'run'} during a clock jump resumes afterwards`, async (t) => {
     const { crew, sim } = await queuedCrew(1)
     const work = crew.work(0)
     const times = timesOf(work, 'tick')
@@ -142,7 +142,7 @@ t.test('a peer whose clock is behind does not enqueue duplicate jobs', async (t)
   t.equal(new Set(times).size, 24)
 })
 
-t.test('a running peer enqueues due jobs no matter how late it gets to them, even with missed: none', async (t) => {
+t.test('a slow queue or a stall does not make a peer skip scheduled jobs, even with missed: none', async (t) => {
   const { crew, sim, queue } = await queuedCrew(1)
   const work = crew.work(0)
   const date = new Date(sim.now() + 2_000)

@@ -128,7 +128,7 @@ t.test('pushed calls dropped by a timeout or shutdown are counted, with one warn
   t.match(warnings, [/dropped before it ran: the call's deadline/, /aborted in its handler/, /dropped .* withdrawn/])
 })
 
-t.test('a queued call with an idempotency key is dropped once all callers time out, unless one pushed', async (t) => {
+t.test('a deduplicated call is dropped from the queue if all its callers time out and none pushed', async (t) => {
   const ran: unknown[] = []
   const { crew, sim, caller, worker } = await serving(
     (crew) => (input) => crew.sleep(1, 500).then(() => ran.push(input)),
@@ -141,7 +141,7 @@ t.test('a queued call with an idempotency key is dropped once all callers time o
   t.has(worker.stats, free)
 })
 
-t.test('shutdown fails all calls that share an execution through an idempotency key', async (t) => {
+t.test('shutdown fails all calls that were deduplicated by the same idempotency key', async (t) => {
   const { crew, sim, caller, worker } = await serving(() => forEver)
   const calls = [1, 2].map(() => crew.watch(caller.request('it', 0, { key: 'a' })))
   await sim.run(50)
@@ -184,7 +184,7 @@ t.test('request() returns the last chunk and warns once if the handler returns a
   t.match(warnings[0], 'read it with stream()')
 })
 
-t.test('handlers are isolated from each other and do not hold up responses on a real event loop', async (t) => {
+t.test('handler isolation and response timing on a real event loop', async (t) => {
   const peer = await new Telepathine(0).start().ready()
   t.teardown(() => peer.stop())
   const work = new Dispatcher(peer)

@@ -76,7 +76,7 @@ t.test('several calls timing out together do not cause the calls queued behind t
   t.equal(successes(calls), 50)
 })
 
-t.test('two hanging calls do not cause calls with plenty of time left to be shed', async (t) => {
+t.test('two hung calls do not trigger load shedding of calls that are far from their deadline', async (t) => {
   const { crew, call, load } = await worker(1, true, (ms) => ms)
   for (const timeout of [1_000, 2_000]) call(90_000, timeout)
   await crew.sim.run(1_800)
@@ -120,7 +120,7 @@ for (const [expired, gapMs, answered] of [
   })
 }
 
-t.test('calls that finish just before their deadline trigger shedding only after an event loop stall', async (t) => {
+t.test('calls that barely meet their deadline trigger load shedding only if the event loop stalled', async (t) => {
   const shedsAfter = (turnMs: number): boolean => {
     let [now, watch] = [0, (): void => undefined]
     const clock = { now: () => now, after: (_: number, run: () => void) => (watch = run), soon: () => undefined }
@@ -161,7 +161,7 @@ t.test('calls that always time out do not cause the fast calls between them to b
   t.equal(successes(quick), quick.length)
 })
 
-t.test('calls succeed after an outage if the handler awaits a dependency, then blocks the event loop', async (t) => {
+t.test('a handler that awaits a backend and then blocks briefly recovers after a backend outage', async (t) => {
   const crew = await Crew.of(2)
   const upAt = crew.sim.now() + 3_000
   crew.work(1).serve('quote', async () => {

@@ -13,7 +13,7 @@ function surpriseOf(usual: (second: number) => unknown, last: unknown): number {
   return surprise.largestChange
 }
 
-t.test('scores a status change relative to the usual variation, whatever its scale or structure', async (t) => {
+t.test('scores a status change relative to the usual variation, for any unit or nesting', async (t) => {
   for (const shape of [(n: number) => n, (n: number) => n * 1e-9, (n: number) => ['idle', { cpu: n }]]) {
     const noisy = (second: number): unknown => shape(10 + (second % 2) / 10)
     t.ok(surpriseOf(noisy, shape(10)) < 1.1)
@@ -22,7 +22,7 @@ t.test('scores a status change relative to the usual variation, whatever its sca
   }
 })
 
-t.test('any change to a constant status scores Infinity, and an unchanged status scores 0', async (t) => {
+t.test('a status that has never varied scores Infinity when it changes, and 0 otherwise', async (t) => {
   for (const [before, after] of [
     ['idle', 'busy'],
     [0, Infinity],

@@ -107,7 +107,7 @@ for (const [release, ackBytes] of [
   ['this release', 96 << 10],
   ['earlier releases', 192 << 10],
 ] as const) {
-  t.test(`many large values sent concurrently all arrive if the receiver acknowledges as in ${release}`, async (t) => {
+  t.test(`concurrent large transfers complete with the acknowledgment interval of ${release}`, async (t) => {
     const { sender, sent } = recordingSender()
     const large = new Uint8Array(300_000)
     let arrived = 0

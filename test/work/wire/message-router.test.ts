@@ -63,7 +63,7 @@ t.test('a simulated dispatcher waits for its callers during shutdown, like a rea
   t.ok(tookMs >= 400 && tookMs < 450, `${tookMs} ms: the stall, and 100 ms without calls`)
 })
 
-t.test('shutdown waits up to 5 s for a stalled caller that was declared dead, within the grace period', async (t) => {
+t.test('shutdown waits for a stalled caller for at most 5 s, or less if the grace period is shorter', async (t) => {
   for (const [stallMs, grace, fromMs, toMs] of [
     [4_000, 30_000, 4_000, 4_200],
     [60_000, 30_000, 5_000, 5_200],
@@ -118,7 +118,7 @@ t.test('stop() resolves even if the test does not advance the simulation', async
   await t.resolves(crew.work(1).stop())
 })
 
-t.test('peer.stop() ends the wait for callers in a dispatcher that is already shutting down', async (t) => {
+t.test('peer.stop() makes a stopping dispatcher finish without waiting for its callers', async (t) => {
   for (const stallMs of [0, 500]) {
     const crew = await Crew.of(2)
     crew.work(1).serve('name', () => 'worker')

@@ -104,7 +104,7 @@ t.test('a worker resends a response only until the caller has acknowledged it', 
   }
 })
 
-t.test('a resent response for a stopped dispatcher does not settle a call from its replacement', async (t) => {
+t.test('a new dispatcher ignores a resent response meant for the dispatcher that it replaced', async (t) => {
   const crew = await Crew.of(2)
   crew.work(1).serve('echo', (ms: number) => crew.sleep(1, ms).then(() => ms))
   await crew.sim.run(100)
@@ -138,7 +138,7 @@ t.test('a call whose result was lost with a connection waits for the resent resu
   t.equal(await crew.value(call), 'answer')
 })
 
-t.test('hasBacklog stays true until the caller acknowledges responses that were too large to keep', async (t) => {
+t.test('hasBacklog stays true until the caller acknowledges responses that overflowed the buffer', async (t) => {
   const probes: ((isAnswered: boolean) => void)[] = []
   const answers = new ResponseReplayBuffer(systemClock, { post: () => undefined, probe: (ended) => probes.push(ended) })
   const response = new Uint8Array(40_000)

@@ -60,7 +60,7 @@ long('an idempotent call to a stalled worker is also sent to another worker, and
   }
 })
 
-t.test('a call to a stalled worker fails if it crashes, its machine dies or it stays silent too long', async (t) => {
+t.test('a call to a stalled worker fails if the process or machine crashes, or the stall persists', async (t) => {
   for (const [silent, withinMs] of [
     [false, 20],
     [true, 8_000],
