@@ -223,7 +223,7 @@ export interface PresenceTrackerDeps {
   /** Calls `run` once after `ms`; returns a function that cancels it. */
   after(ms: number, run: () => void): () => void
   /** Finds or creates the presence list with this name. */
-  getList(name: string): Presence
+  getList(name: string): Pick<Presence, 'addEntry' | 'removeEntry'>
   decode(peer: string, value: BorrowedBytes): unknown
 }
 

@@ -1,7 +1,7 @@
 import { HybridLogicalClock } from '../../lib/peer/hybrid-logical-clock.js'
 import { Gossip } from '../../lib/gossip/gossip.js'
 import type { Random } from '../../lib/common/pure/random.js'
-import { type Presence, type PresenceEntry, PresenceTracker } from '../../lib/maps/presence.js'
+import { type PresenceEntry, PresenceTracker } from '../../lib/maps/presence.js'
 import { createDeletion, recordHeaderBytes } from '../../lib/gossip/tables/record.js'
 import type { Table } from '../../lib/gossip/tables/table.js'
 import type { BarePeer } from '../peers/bare-peer.js'
@@ -221,7 +221,7 @@ export class SharedMapsLayer {
         if (change === 'join') listed.add(`${entry.peer} ${name}`)
         else listed.delete(`${entry.peer} ${name}`)
       }
-    const list = { joined: report('join'), left: report('leave') }
+    const list = { addEntry: report('join'), removeEntry: report('leave') }
     const shared: SharedState = {
       epoch: peer.epoch,
       gossip,
@@ -244,7 +244,7 @@ export class SharedMapsLayer {
           })
           return () => void (isCancelled = true)
         },
-        getList: () => list as unknown as Presence,
+        getList: () => list,
         decode: () => undefined,
       }),
     }

@@ -42,7 +42,7 @@ t.test('a lagging reader extends the retention of table records, unless a legacy
     const log = { maxVersion: 5, tableRecordBytes: 1e6, laggedAt: -Infinity, dropTableRecords: () => [].values() }
     const memberList = { self: { log: {} }, changes: -1, getById: () => ({ log }) }
     const store = { slices: new Slices(), isExpiring: () => false, tick() {}, enforceBudgets() {} }
-    const deps = { store, memberList, legacyMode: { isOn }, own: {}, config: {}, broadcast: { sentVersion: 0 } }
+    const deps = { store, memberList, legacyMode: { isOn }, localLog: {}, config: {}, broadcast: { sentVersion: 0 } }
     const tables = new TableReplication(deps as never, 1)
     tables.onRecordLogged(log as never, 0)
     for (let now = 500; now <= 2_000; now += 500) tables.tick(now)

@@ -20,7 +20,7 @@ async function linkTo(t: Test, name: string, how?: 'end' | 'destroy'): Promise<P
     remote[how]()
     await once(socket.resume(), 'end')
   }
-  const connection = { socket, finished: false, unsentBytes: 0 }
+  const connection = { socket, isFinished: false, unsentBytes: 0 }
   return { name, connection, queue: { take: () => undefined } } as unknown as PeerLink
 }
 
