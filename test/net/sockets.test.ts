@@ -629,7 +629,7 @@ t.test('garbage on the TCP port is rejected and counted, and the transport keeps
   const frame = (word: number): Buffer => Buffer.from([word >>> 24, word >>> 16, word >>> 8, word])
   const cases: Record<string, [Uint8Array | string, RegExp]> = {
     HTTP: ['GET / HTTP/1.1\r\n\r\n', /speaks HTTP/],
-    TLS: [Uint8Array.of(0x16, 3, 1, 2, 0, 1, 0, 1), /uses TLS/],
+    TLS: [Uint8Array.of(0x16, 3, 1, 2, 0, 1, 0, 1), /speaks TLS/],
     noise: ['\u0000\u0001\u0002', /not a peer/],
     'a preamble cut short': [whole.subarray(0, 5), /no hello/],
     'a hello cut short': [whole.subarray(0, 30), /no hello/],
@@ -639,7 +639,7 @@ t.test('garbage on the TCP port is rejected and counted, and the transport keeps
     'our own name': [encodeHello({ ...hello, name: a.name }), /our own name/],
     'a frame that is too long': [Buffer.concat([whole, frame(0x3fff_ffff)]), /chunk of/],
     'a chunk that is no chunk': [Buffer.concat([whole, frame(0x4000_0001)]), /chunk/],
-    'half a frame': [Buffer.concat([whole, frame(500), Buffer.alloc(100)]), /incomplete frame/],
+    'half a frame': [Buffer.concat([whole, frame(500), Buffer.alloc(100)]), /half a frame/],
   }
   let count = 0
   for (const [what, [says, reason]] of Object.entries(cases)) {
@@ -665,7 +665,7 @@ t.test('a frame sent byte by byte times out, but a slow frame sent in complete c
   const chunk = Buffer.concat([Buffer.from([0xc0, 1, 0, 0]), Buffer.alloc(1 << 16)])
   const chunks = setInterval(() => slow.write(chunk), 20)
   t.teardown(() => clearInterval(chunks))
-  t.match(await a.until('rejected'), { reason: /^incomplete frame for 1\d\d ms$/, cause: 'slow' })
+  t.match(await a.until('rejected'), { reason: /^half a frame for 1\d\d ms$/, cause: 'slow' })
   await once(drip, 'close')
   t.notOk(slow.closed)
   clearInterval(chunks)

@@ -62,8 +62,7 @@ export class CertificateAuthenticator implements Authenticator {
   }
 
   rejectionReason(socket: TLSSocket, name?: string): string | undefined {
-    if (this.#authorityBySocket.get(socket) !== this.#certificates.authority)
-      return 'certificate from a previous authority'
+    if (this.#authorityBySocket.get(socket) !== this.#certificates.authority) return 'certificate of a former authority'
     if (name === undefined) return undefined
     // Avoid `getPeerX509Certificate`, because on the dialing side, Node.js 20 returns its result only once.
     const { raw } = socket.getPeerCertificate() as { raw?: Buffer }
@@ -73,10 +72,10 @@ export class CertificateAuthenticator implements Authenticator {
 
   explainError(error: NodeJS.ErrnoException, established: boolean): string | undefined {
     const code = tlsErrorCode(error)
-    return code !== undefined && established ? `corrupt TLS data: ${code}` : code && certificateErrorReason(code)
+    return code !== undefined && established ? `damaged TLS: ${code}` : code && certificateErrorReason(code)
   }
 }
 
 function certificateErrorReason(code: string): string {
-  return `certificate rejected: ${code}`
+  return `certificate refused: ${code}`
 }

@@ -77,7 +77,7 @@ export class DatagramCipher {
   open(bytes: Uint8Array): Uint8Array | RejectionReason {
     if (bytes.length < encryptionOverheadBytes || bytes[0] !== magicByte)
       return securityRejection('not sealed with a network key')
-    if (bytes[1] !== formatVersion) return securityRejection('sealed with a different protocol version')
+    if (bytes[1] !== formatVersion) return securityRejection('sealed in another version')
     const source = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength)
     const key = this.#keyring.find(source.readUInt32BE(2))
     if (key === undefined) return securityRejection('sealed with another network key, or for another cluster')
@@ -88,7 +88,7 @@ export class DatagramCipher {
     try {
       decipher.final()
     } catch {
-      return securityRejection('sealed with a network key, but forged or corrupted')
+      return securityRejection('sealed with a network key, and forged or damaged')
     }
     const now = this.#wallClock()
     const ageMs = now - body.readUIntBE(0, timeBytes)

@@ -34,8 +34,8 @@ interface DetectionHandlers<P> {
 type AbandonReason = 'late' | 'closing'
 
 const protocolRejections: Record<SniffedProtocol, RejectionReason> = {
-  peer: { cause: 'security', reason: 'unencrypted connection without a key' },
-  tls: { cause: 'security', reason: 'uses TLS, but this peer has no key' },
+  peer: { cause: 'security', reason: 'speaks openly, without a key' },
+  tls: { cause: 'security', reason: 'speaks TLS, and no key is set here' },
   http: { cause: 'protocol', reason: 'speaks HTTP' },
   unknown: { cause: 'protocol', reason: 'not a peer' },
 }
@@ -120,8 +120,7 @@ export class Acceptor {
       socket.destroy()
       return undefined
     }
-    const evict = (): void =>
-      this.#reject(socket, 'slow to send its hello while the connection limit was reached', 'slow')
+    const evict = (): void => this.#reject(socket, 'slow to send its hello, and the limit was reached', 'slow')
     const permit = this.#connectionLimit.acquire(remoteHost(remoteAddress), evict)
     if (typeof permit !== 'string') {
       socket.on('close', permit.release)

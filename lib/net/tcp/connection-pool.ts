@@ -528,7 +528,7 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     const isFirstReset = isReset && !link.wasClosedBeforeHello
     if (isReset && !isFirstReset) {
       const causes = 'it has another key, or is not a peer, or is out of file descriptors (EMFILE)'
-      this.#reportRejection(link.name, `closed the connection before its hello: ${causes}`, 'security:closed')
+      this.#reportRejection(link.name, `closes the connection before its hello: ${causes}`, 'security:closed')
     }
     link.wasClosedBeforeHello = isFirstReset
     if (isFirstReset && !this.#isClosing) this.#dial(link)

@@ -199,7 +199,7 @@ export class FrameDecoder {
     const bulk = this.#header >= bulkBit
     const more = (this.#header & moreChunksBit) !== 0
     if (more && !(bulk && length === maxChunkBytes)) {
-      return { cause: 'malformed', reason: 'partial chunk that is not the last' }
+      return { cause: 'malformed', reason: 'chunk that is neither whole nor the last' }
     }
     if (bulk && length === 0) return { cause: 'malformed', reason: 'empty chunk' }
     const total = bulk ? this.#bulkBytes + length : length

@@ -324,7 +324,7 @@ t.test('running out of file descriptors is not misreported as a wrong network ke
   a.transport.reaches = async () => false
   for (let i = 0; i < 30; i++) {
     a.transport.handlers?.linkDown(b.peer.name, 'unreachable')
-    b.transport.handlers?.rejected(a.peer.name, 'closed the connection', 'security:closed')
+    b.transport.handlers?.rejected(a.peer.name, 'closes the connection', 'security:closed')
     await world.run(1_000)
   }
   t.match([a.log.warnings.length, a.log.warnings], [1, [/run out of file descriptors \(EMFILE\).*ulimit -n/]])
@@ -383,7 +383,7 @@ t.test('a peer warns if it repeatedly rejects the same host, but not after just 
     ],
     ['of cluster "a", not "b"', 'cluster', /belongs to another cluster \(of cluster "a", not "b"\); give/],
     ['replayed, or clocks differ: 90 s', 'security:clock', /has clock skew .*; synchronize the clocks/],
-    ['responds over UDP, but TCP does not get through', 'blocked', /cannot be reached over TCP/],
+    ['answers datagrams, but TCP does not get through', 'blocked', /cannot be reached over TCP/],
     ['has our own name, 127.0.0.1:9000', 'security:name', /uses the same address as this peer/],
   ] as const) {
     for (let i = 0; i < 6; i++) {

@@ -191,8 +191,8 @@ async function refusedBy(t: Test, seed: string, options: TelepathineOptions): Pr
 t.test('/readyz and the peer:rejected event report why a seed rejects the peer', async (t) => {
   t.match(await refused(t, { cluster: 'a' }, { cluster: 'b' }), /cluster "a", not "b"/)
   t.match(await refused(t, { network: key }, { network: otherKey }), /no network key in common/)
-  t.match(await refused(t, { network: key }, {}), /^closed the connection before its hello/)
-  t.match(await refused(t, {}, { network: key }), /^closed the connection before its hello/)
+  t.match(await refused(t, { network: key }, {}), /^closes the connection before its hello/)
+  t.match(await refused(t, {}, { network: key }), /^closes the connection before its hello/)
 })
 
 t.test('a cluster name mismatch is classified correctly even if the name has words such as "key"', async (t) => {
@@ -238,7 +238,7 @@ t.test('a seed that is reachable over UDP but not over TCP is reported', async (
   await once(firewall, 'listening')
   firewall.on('message', (bytes) => firewall.send(bytes, seed.port, '127.0.0.1'))
   const reason = await refusedBy(t, `127.0.0.1:${firewall.address().port}`, {})
-  t.equal(reason, 'responds over UDP, but TCP does not get through')
+  t.equal(reason, 'answers datagrams, but TCP does not get through')
   t.strictSame(seed.livePeers(), [], 'the peer has not joined')
 })
 
