@@ -157,8 +157,7 @@ function getRunKey({ id, service }: Schedule, atMs: number): string {
 function createClockWarning({ id, lastMs }: Schedule, nowMs: number): Report {
   const cause =
     `the schedule ${describeValue(id)} has reached ${toISOTime(lastMs)}, ` +
-    `but the local time is ${toISOTime(nowMs)} here: ` +
-    'a clock is or was wrong'
+    `but this peer's clock reads ${toISOTime(nowMs)}: a clock is or was wrong`
   const remedy = 'times that already ran are skipped, unless you unschedule it and define it again'
   return { code: 'ERR_QUEUE', subject: 'schedule ahead', cause, remedy }
 }
