@@ -22,10 +22,10 @@ export class JobCall implements Call, HandlerContext {
    */
   phase: 'unparking' | 'running' | 'succeeded' | 'ended' = 'running'
   /**
-   * Why the job was interrupted, if it was. `'given back'` means that the job is being requeued, so this attempt's
+   * Why the job was interrupted, if it was. `'requeued'` means that the job is being requeued, so this attempt's
    * outcome is ignored. `'cancelled'` means that it won't be retried.
    */
-  interruption: 'given back' | 'cancelled' | undefined
+  interruption: 'requeued' | 'cancelled' | undefined
   /** Resolves when the handler has finished and the outcome is stored. */
   settled: Promise<void> | undefined
   readonly #controller = new AbortController()
@@ -56,7 +56,7 @@ export class JobCall implements Call, HandlerContext {
   }
 
   get isRequeued(): boolean {
-    return this.interruption === 'given back'
+    return this.interruption === 'requeued'
   }
 
   emit(chunk: unknown): Promise<void> {
@@ -74,7 +74,7 @@ export class JobCall implements Call, HandlerContext {
   /** Marks the job as requeued, and aborts the handler and its nested calls. */
   abortForRequeue(why: string): void {
     if (this.isRequeued) return
-    this.interruption = 'given back'
+    this.interruption = 'requeued'
     this.end(new TelepathineError('ERR_STOPPED', why))
   }
 
