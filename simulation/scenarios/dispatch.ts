@@ -102,7 +102,7 @@ class DispatchRun {
     this.#check = new DispatchCheck({
       nowMs: () => this.sim.now(),
       report: (invariant, who, expected, found) =>
-        void this.#violations.push({ invariant, atMs: this.sim.now(), peers: who, expected, found }),
+        void this.#violations.push({ invariant, atMs: this.sim.now() - this.#startMs, peers: who, expected, found }),
     })
     const mixture = kinds.filter((kind) => kind === 'restart' || !randomChance(random, 0.35))
     this.#stepKinds = mixture.filter((kind) => !settings.without.includes(kind))
