@@ -26,16 +26,16 @@ type Peer = Child<CompressCommands>
 type Stream = Child<JsonStreamCommands>
 
 const manifests = (bytes: number) => repeatToSize(installedManifests(), bytes)
-const parts = {
+const scenarios = {
   link: { entries: manifests, size: 5e6, compare: compareOnLink },
   loopback: { entries: manifests, size: 5e6, compare: compareOnLoopback },
   'loopback-50': { entries: manifests, size: 50e6, compare: compareOnLoopback },
   'random-link': { entries: randomEntries, size: 5e6, compare: compareOnLink },
   'random-loopback': { entries: randomEntries, size: 5e6, compare: compareOnLoopback },
 }
-const args = readArguments(Object.keys(parts))
-const selectedParts = Object.entries(parts).filter(([part]) => args.runsPart(part))
-if (selectedParts.some(([, { compare }]) => compare === compareOnLink)) await startNetwork()
+const args = readArguments(Object.keys(scenarios))
+const selectedScenarios = Object.entries(scenarios).filter(([part]) => args.runsPart(part))
+if (selectedScenarios.some(([, { compare }]) => compare === compareOnLink)) await startNetwork()
 
 /**
  * How long the donor gets to finish the background work from its writes, which would otherwise inflate its measured CPU
@@ -98,7 +98,7 @@ function compareOnLoopback(part: string, file: string, megabytes: number): Promi
 }
 
 const results: MetricResult[] = []
-for (const [part, { entries, size, compare }] of selectedParts) {
+for (const [part, { entries, size, compare }] of selectedScenarios) {
   const bytes = args.quick ? size / 10 : size
   results.push(...(await compare(part, saveEntries(entries(bytes)), bytes / 1e6)))
 }

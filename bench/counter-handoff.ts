@@ -22,8 +22,8 @@ import { sleep, until } from './lib/time.js'
 type Process = Child<CounterHandoffCommands>
 
 /** For each scenario, the number of counter additions per second that each peer makes. */
-const parts = { idle: 0, traffic: 1_000 }
-const args = readArguments(Object.keys(parts))
+const scenarios = { idle: 0, traffic: 1_000 }
+const args = readArguments(Object.keys(scenarios))
 const peerCount = 3
 const counterCount = args.quick ? 2_000 : 100_000
 const shareCount = peerCount * counterCount
@@ -90,7 +90,7 @@ async function waitForAllPeers(peers: readonly Process[], what: 'shares' | 'tota
 }
 
 const results: MetricResult[] = []
-for (const [part, perSecond] of Object.entries(parts)) {
+for (const [part, perSecond] of Object.entries(scenarios)) {
   if (!args.runsPart(part)) continue
   const measure = (counterHandoff: boolean) => measureRestart(counterHandoff, perSecond)
   results.push(...(await compareOption(args, { part, units, rounds: args.repetitions ?? 9, measure })))

@@ -21,7 +21,7 @@ const args = readArguments(['one', 'writers'])
  */
 const count = args.quick ? 2_000 : args.runsPart('writers') ? 20_000 : 100_000
 /** The number of additional writers. Tables grow by doubling, so the cost of one has to be averaged over several. */
-const extraWriters = args.quick ? 2 : 20
+const extraWriterCount = args.quick ? 2 : 20
 /** How long to wait for the peers' logs to drop their copies of the latest writes. */
 const logCleanupDelayMs = 5_000
 
@@ -54,14 +54,14 @@ async function measure(): Promise<BytesPerCounter> {
   await read(1)
   if (!args.runsPart('writers')) return holder.end().then(() => ({ copied }))
   const opened = await bytesPerCounter()
-  for (let i = 0; i < extraWriters; i++) await runTemporaryWriter(seed)
-  await read(1 + extraWriters)
+  for (let i = 0; i < extraWriterCount; i++) await runTemporaryWriter(seed)
+  await read(1 + extraWriterCount)
   const written = await bytesPerCounter()
   await holder.call('delete', count)
   await read(0)
   const deleted = await bytesPerCounter()
   await holder.end()
-  return { copied, opened, writer: (written - opened) / extraWriters, written, deleted }
+  return { copied, opened, writer: (written - opened) / extraWriterCount, written, deleted }
 }
 
 async function measureRedis(): Promise<BytesPerCounter> {
@@ -88,7 +88,7 @@ report(
     },
     { name: 'a counter that the peer has read', unit: 'bytes', ...columns('opened') },
     { name: 'each further writer or restart', unit: 'bytes', ...columns('writer') },
-    { name: `a counter with ${1 + extraWriters} writers`, unit: 'bytes', ...columns('written') },
+    { name: `a counter with ${1 + extraWriterCount} writers`, unit: 'bytes', ...columns('written') },
     {
       name: 'the same counter after delete()',
       unit: 'bytes',

@@ -18,7 +18,7 @@ import { now } from './lib/time.js'
 const args = readArguments(['return'])
 await startNetwork()
 
-const writers = 5
+const writerCount = 5
 /** The number of keys that each writer sets, with a 1,000-byte value each. */
 const keysPerWriter = args.quick ? 100 : 1_000
 const [senderHost, receiverHost] = hosts
@@ -28,13 +28,13 @@ type Metric = 'ms' | 'meetingMs'
 type Transfer = (sender: Endpoint, receiver: Endpoint, link: ThrottledLink) => Promise<RoundResults<Metric>>
 
 const catchUp: Transfer = async (sender, receiver, link) => {
-  await sender.call('start', senderHost, writers, senderHost)
+  await sender.call('start', senderHost, writerCount, senderHost)
   await receiver.call('start', receiverHost, 1, senderHost)
-  await Promise.all([sender.call('sees', writers), receiver.call('sees', writers)])
+  await Promise.all([sender.call('sees', writerCount), receiver.call('sees', writerCount)])
   link.cut()
-  await Promise.all([sender.call('sees', writers - 1), receiver.call('sees', 0)])
+  await Promise.all([sender.call('sees', writerCount - 1), receiver.call('sees', 0)])
   await sender.call('write', keysPerWriter)
-  await receiver.call('expect', writers, keysPerWriter)
+  await receiver.call('expect', writerCount, keysPerWriter)
   link.restore()
   const startedAt = now()
   const { reconnectedAt, completeAt } = await receiver.call('arrival')
@@ -42,7 +42,7 @@ const catchUp: Transfer = async (sender, receiver, link) => {
 }
 
 const stream: Transfer = async (sender, receiver) => {
-  const length = await sender.call('offerStream', senderHost, writers, keysPerWriter)
+  const length = await sender.call('offerStream', senderHost, writerCount, keysPerWriter)
   return { ms: await receiver.call('readStream', senderHost, length) }
 }
 
@@ -55,7 +55,7 @@ const starters = {
 const columns = await runInterleaved<Metric>({ includesSystem: () => true }, starters, {
   rounds: args.repetitions ?? 5,
 })
-const name = `a link of 10 Mbit/s returns, until ${(writers * keysPerWriter) / 1_000} MB have arrived`
+const name = `a link of 10 Mbit/s returns, until ${(writerCount * keysPerWriter) / 1_000} MB have arrived`
 report(
   'narrow',
   [

@@ -29,14 +29,14 @@ import type { WriteRange } from './lib/writes.js'
 
 type Process = Child<PersistenceCommands>
 
-const parts = {
+const scenarios = {
   writes: measureThroughput,
   restart: measureRestart,
   growth: measureGrowth,
   stalls: measureStalls,
   cpu: measureCpu,
 }
-const args = readArguments(Object.keys(parts))
+const args = readArguments(Object.keys(scenarios))
 const scaleForQuickMode = (count: number): number => (args.quick ? count / 20 : count)
 const rounds = (usual: number): { rounds: number } => ({ rounds: args.repetitions ?? usual })
 const [smallKeyCount, largeKeyCount] = [scaleForQuickMode(100_000), scaleForQuickMode(1_000_000)]
@@ -320,6 +320,6 @@ function emptyDirectory(): void {
 }
 
 const results: MetricResult[] = []
-for (const [name, measure] of Object.entries(parts)) if (args.runsPart(name)) results.push(...(await measure()))
+for (const [name, measure] of Object.entries(scenarios)) if (args.runsPart(name)) results.push(...(await measure()))
 report('persistence', results, args)
 process.exit()

@@ -20,7 +20,7 @@ import { readProcessUsage } from './lib/usage.js'
 const args = readArguments(['folder', 'jetstream'])
 const rounds = args.repetitions ?? 7
 const awaitedJobsDurationMs = args.quick ? 300 : 1_000
-const jobs = args.quick ? 1_000 : 8_000
+const jobCount = args.quick ? 1_000 : 8_000
 const inflight = 64
 
 type Process = Child<QueueCommands>
@@ -34,9 +34,9 @@ async function measure(client: Process, worker: Process): Promise<RoundResults<M
   const cpu = ((cpuMs() - cpuBefore) * 1_000) / ((await worker.call('done')) - doneBefore)
   await sleep(200)
   const [before, startedAt] = [await worker.call('done'), now()]
-  await client.call('store', jobs, inflight)
-  await until('all are done', async () => (await worker.call('done')) >= before + jobs, 120_000, 5)
-  return { awaited: perSecond, cpu, unawaited: (jobs * 1_000) / (now() - startedAt) }
+  await client.call('store', jobCount, inflight)
+  await until('all are done', async () => (await worker.call('done')) >= before + jobCount, 120_000, 5)
+  return { awaited: perSecond, cpu, unawaited: (jobCount * 1_000) / (now() - startedAt) }
 }
 
 const spawnPair = async () => (await spawnChildren<QueueCommands>(2, 'queue')) as [Process, Process]

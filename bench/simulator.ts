@@ -11,8 +11,8 @@ import { summarize } from './lib/sample.js'
 
 const args = readArguments()
 const repetitions = args.repetitions ?? 3
-const peers = args.quick ? 100 : 1_000
-const peersLabel = `${peers.toLocaleString('en')} peers`
+const peerCount = args.quick ? 100 : 1_000
+const peersLabel = `${peerCount.toLocaleString('en')} peers`
 const command = ['--import', 'tsx', 'lib/cli/main.ts', 'simulate', 'idle', '--seconds', '10', '--json']
 
 /** The fields of the scenario's output that this benchmark uses. */
@@ -26,7 +26,7 @@ const outcomes = Array.from(
   { length: repetitions },
   () =>
     JSON.parse(
-      execFileSync(process.execPath, [...command, '--peers', String(peers)], {
+      execFileSync(process.execPath, [...command, '--peers', String(peerCount)], {
         cwd: join(benchDir, '..'),
         encoding: 'utf8',
         stdio: ['ignore', 'pipe', 'ignore'],

@@ -15,7 +15,7 @@ import { startRedis, type Server } from './lib/servers.js'
 import { sleep, until } from './lib/time.js'
 
 const args = readArguments(['flood', 'delay', 'death', 'stall'])
-const packets = args.quick ? 5_000 : 30_000
+const packetCount = args.quick ? 5_000 : 30_000
 const latencyPacketCount = args.quick ? 50 : 200
 const stallDurationMs = 2_000
 
@@ -69,17 +69,17 @@ async function measureThroughput({ clients, servers }: Deployment): Promise<Roun
   const cpuMs = async (): Promise<number> =>
     (await Promise.all(servers.map((server) => server.call('cpuMs')))).reduce((sum, ms) => sum + ms, 0)
   const before = await cpuMs()
-  const { startedAt } = await servers[0]!.call('flood', packets)
+  const { startedAt } = await servers[0]!.call('flood', packetCount)
   await until(
     'all arrives',
-    async () => (await clients.call('received')).every(({ count }) => count >= packets),
+    async () => (await clients.call('received')).every(({ count }) => count >= packetCount),
     60_000,
   )
   const received = await clients.call('received')
   if (received.some(({ outOfOrder }) => outOfOrder > 0)) throw new Error('packets were out of order')
   return {
-    rate: (packets / (Math.max(...received.map(({ last }) => last)) - startedAt)) * 1_000,
-    cpu: (((await cpuMs()) - before) / packets) * 1_000,
+    rate: (packetCount / (Math.max(...received.map(({ last }) => last)) - startedAt)) * 1_000,
+    cpu: (((await cpuMs()) - before) / packetCount) * 1_000,
   }
 }
 

@@ -137,7 +137,7 @@ async function runUnmeasured(cluster: StallCluster, run: () => Promise<void>): P
   await cluster.longestStalls()
 }
 
-const kinds = [
+const stateScenarios = [
   { stateKind: 'keys', what: 'keys', usual: 100_000, cases: keys },
   { stateKind: 'map', what: 'map entries', usual: 50_000, cases: map },
   { stateKind: 'presence', what: 'presence entries', usual: 5_000, cases: presence },
@@ -154,7 +154,11 @@ process.on('exit', () => rmSync(dir, { recursive: true, force: true }))
  */
 type StallsByCase = Map<string, Map<string, number>[]>
 
-async function measureKind({ stateKind, what, cases }: (typeof kinds)[number], count: number, stalls: StallsByCase) {
+async function measureKind(
+  { stateKind, what, cases }: (typeof stateScenarios)[number],
+  count: number,
+  stalls: StallsByCase,
+) {
   if (!`${stateKind}:${count}:`.startsWith(`${process.env['STALLS'] ?? stateKind}:`)) return
   const cluster = new StallCluster(stateKind, mkdtempSync(join(dir, 'cluster-')))
   await cluster.startWriter()
@@ -186,7 +190,7 @@ function toMetricResult([name, repetitions]: [string, Map<string, number>[]]): M
 
 const repetitions = args.quick ? 1 : (args.repetitions ?? 3)
 const results: MetricResult[] = []
-for (const kind of kinds) {
+for (const kind of stateScenarios) {
   const counts = args.quick ? [kind.usual / 10] : [kind.usual, 10 * kind.usual]
   const sizes = counts.map((count) => ({ count, stalls: new Map() as StallsByCase }))
   // Run both sizes concurrently, because the smaller one spends most of its time waiting.

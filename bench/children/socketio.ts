@@ -29,7 +29,7 @@ const tickIntervalMs = 5
 
 let io: Server
 let peer: Telepathine | undefined
-const counts: ClientStats[] = []
+const clientStats: ClientStats[] = []
 
 async function listen(adapter: ServerOptions['adapter']): Promise<number> {
   const http = createServer()
@@ -67,11 +67,12 @@ const commands = {
 
   /** Connects clients to all servers. `each` is the number of clients per server. */
   async connect(ports: number[], each: number): Promise<void> {
-    for (const port of ports) for (let i = 0; i < each; i++) counts.push(await countPackets(port))
+    for (const port of ports) for (let i = 0; i < each; i++) clientStats.push(await countPackets(port))
   },
 
-  received: (): ClientStats[] => counts,
-  clear: (): void => counts.forEach((each) => Object.assign(each, { count: 0, outOfOrder: 0, last: 0, delays: [] })),
+  received: (): ClientStats[] => clientStats,
+  clear: (): void =>
+    clientStats.forEach((each) => Object.assign(each, { count: 0, outOfOrder: 0, last: 0, delays: [] })),
 
   /** Broadcasts `count` packets as fast as the event loop allows. */
   async flood(count: number): Promise<{ startedAt: number }> {

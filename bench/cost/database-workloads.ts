@@ -13,7 +13,7 @@ import { CountedDatabase } from './probe/counted-database.js'
 import type { WorkloadCluster } from './probe/workload-cluster.js'
 import type { Counts } from './workload.js'
 
-const runs = 15
+const runCount = 15
 const input = 'v'.repeat(100)
 /** How long two peers need to discover each other's queues. A queue's first periodic work happens later than this. */
 const discoveryDelayMs = 500
@@ -23,13 +23,13 @@ export async function job(cluster: WorkloadCluster, url: string): Promise<Counts
   const work = await createDispatcher(cluster, database)
   work.serve('echo', (value) => value, { durable: true })
   await waitForDiscovery(cluster, database)
-  return database.measureMedians(runs, async () => work.outcome(await work.enqueue('echo', input)))
+  return database.measureMedians(runCount, async () => work.outcome(await work.enqueue('echo', input)))
 }
 
 export async function delivery(cluster: WorkloadCluster, url: string): Promise<Counts> {
   const database = new CountedDatabase(url)
   const runJobs = await startProducerAndWorker(cluster, database, 256)
-  return database.measureMedians(runs, () => runJobs(1))
+  return database.measureMedians(runCount, () => runJobs(1))
 }
 
 export async function backlog(cluster: WorkloadCluster, url: string): Promise<Counts> {
@@ -83,8 +83,8 @@ export async function session(cluster: WorkloadCluster, url: string): Promise<Co
     if ((await text(response)) !== 'true') throw new Error(`${path} must find its session`)
   }
   await request('/write')
-  const reading = await database.measureMedians(runs, () => request('/read'))
-  const writing = await database.measureMedians(runs, () => request('/write'))
+  const reading = await database.measureMedians(runCount, () => request('/read'))
+  const writing = await database.measureMedians(runCount, () => request('/write'))
   return { reading: reading.trips, writing: writing.trips }
 }
 

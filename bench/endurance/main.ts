@@ -170,8 +170,8 @@ async function waitForConvergence(shared: string[], ended?: Member, killed?: Mem
   for (const difference of found) reportDifference(difference)
   tables.resetToView(views[0] ?? {})
   messages.validateFinishedTasks(killed)
-  if (killed && first.latest.get(killed.serial) !== killed.saidAt.length) count('kills that lost events')
-  const { unfinished, dead } = await first.child.call('jobsLeft')
+  if (killed && longLivedMember.latest.get(killed.serial) !== killed.saidAt.length) count('kills that lost events')
+  const { unfinished, dead } = await longLivedMember.child.call('jobsLeft')
   if (unfinished > 0 || dead !== messages.counts['dead letters'])
     reportDifference(`${unfinished} jobs are left, ${dead} dead`)
 }
@@ -195,7 +195,7 @@ async function runRound(before: Member | undefined): Promise<Member | undefined>
   const killed = randomChance(random, 0.5) ? ended : undefined
   const lastStep = random.below(stepsPerRound)
   let ending: Promise<void> | undefined
-  await execute(first, generateCleanup(random, round), 'run')
+  await execute(longLivedMember, generateCleanup(random, round), 'run')
   for (let i = 0; i < stepsPerRound; i++, step++) {
     const running = live.map(async (member) => {
       const operations = generateStep(random, round, member)
@@ -209,7 +209,7 @@ async function runRound(before: Member | undefined): Promise<Member | undefined>
   await ending
   if (joining !== undefined) live.push(await joining)
   readJournal()
-  if (ended !== undefined) await first.child.call('run', messages.reassignJobs(ended, first))
+  if (ended !== undefined) await longLivedMember.child.call('run', messages.reassignJobs(ended, longLivedMember))
   await waitForConvergence([...activeTables(round), ...retired.slice(0, 10)], ended, killed)
   if (ended !== undefined) tables.remove(`keys ${ended.name}`)
   return ended
@@ -217,10 +217,10 @@ async function runRound(before: Member | undefined): Promise<Member | undefined>
 
 /** Prints the first process's memory usage and how much state it holds. */
 async function reportMemory(minute: number): Promise<void> {
-  const metrics = await (await fetch(`http://${first.name}/metrics`)).text()
+  const metrics = await (await fetch(`http://${longLivedMember.name}/metrics`)).text()
   const held = metrics.matchAll(/^telepathine_((?:members|shared_entries|(?:shared|state|event)_bytes)\S*) (\d+)$/gm)
   const stats = {
-    ...(await first.child.call('memory')),
+    ...(await longLivedMember.child.call('memory')),
     ...Object.fromEntries([...held].map(([, name = '', value]) => [name.replaceAll('"', ''), Number(value)])),
     'live maps': tables.countNonEmpty('map'),
     'live counters': tables.countNonEmpty('counter'),
@@ -253,9 +253,10 @@ async function checkDirectories(): Promise<void> {
   }
 }
 
-const first = await start(undefined, processDirectories[0], [], [])
-live.push(first)
-for (const directory of processDirectories.slice(1)) live.push(await start(undefined, directory, [first.name], []))
+const longLivedMember = await start(undefined, processDirectories[0], [], [])
+live.push(longLivedMember)
+for (const directory of processDirectories.slice(1))
+  live.push(await start(undefined, directory, [longLivedMember.name], []))
 log(`seed ${seed}, ${minutes} minutes, Node.js ${process.version}`)
 await reportMemory(0)
 const peerChurn = guests > 0 ? runPeerChurn(guests, minutes * 60_000) : undefined
@@ -269,7 +270,10 @@ for (let i = 1; i <= reportCount && shouldContinue(); i++) {
   await waitForConvergence([...activeTables(round), ...retiredTables(round)])
   await reportMemory(minute)
   if (args.snapshots !== undefined && i % (reportCount / 2) === 0) {
-    await first.child.call('snapshot', resolve(args.snapshots, `${i === reportCount ? 'end' : 'middle'}.heapsnapshot`))
+    await longLivedMember.child.call(
+      'snapshot',
+      resolve(args.snapshots, `${i === reportCount ? 'end' : 'middle'}.heapsnapshot`),
+    )
     // Wait for the cluster to converge again, because a heap snapshot blocks the process, and the others may have
     // declared it dead.
     await waitForConvergence(activeTables(round))

@@ -23,12 +23,12 @@ export interface ChildOptions {
   ownNetwork?: boolean
 }
 
-const running = new Set<ChildProcess>()
+const runningChildren = new Set<ChildProcess>()
 const callTimeoutMs = 180_000
 
 // Use SIGKILL, because a process frozen by SIGSTOP doesn't react to its IPC channel closing.
 process.on('exit', () => {
-  for (const child of running) child.kill('SIGKILL')
+  for (const child of runningChildren) child.kill('SIGKILL')
 })
 for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => process.exit(1))
 
@@ -40,11 +40,11 @@ export async function spawnChild<C extends Commands>(script: string, options: Ch
     ...(options.ownNetwork ? { execPath: 'unshare', execArgv: ['-n', process.execPath, ...execArgv] } : { execArgv }),
     ...assignGroupId(),
   })
-  running.add(child)
+  runningChildren.add(child)
   const waiting = new Map<number, { resolve(result: unknown): void; reject(error: Error): void }>()
   const exited = new Promise<void>((resolve) =>
     child.once('exit', () => {
-      running.delete(child)
+      runningChildren.delete(child)
       for (const { reject } of waiting.values()) reject(new Error(`child ${script} (${child.pid}) ended`))
       waiting.clear()
       resolve()

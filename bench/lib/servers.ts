@@ -17,9 +17,9 @@ export interface Server {
 }
 
 /** Functions that kill the running servers. */
-const running = new Set<() => void>()
+const serverKillers = new Set<() => void>()
 process.on('exit', () => {
-  for (const kill of running) kill()
+  for (const kill of serverKillers) kill()
 })
 
 /** When Redis syncs its append-only file to disk: never, once per second, or before each response. */
@@ -70,10 +70,10 @@ export async function startServer(name: string, port: number, args: (dir: string
     child.kill('SIGKILL')
     clean()
   }
-  running.add(kill)
+  serverKillers.add(kill)
   void exited.then(() => {
     hasExited = true
-    running.delete(kill)
+    serverKillers.delete(kill)
     clean()
   })
   await until(

@@ -5,7 +5,7 @@ import { type Family, gauge, type Labels, unlabeled } from './families.js'
 /** Maximum number of job names that get their own `service` label value. The rest are grouped under `_other`. */
 const maxServiceLabels = 64
 
-const states = ['waiting', 'delayed', 'running', 'dead', 'unreadable'] as const
+const jobStates = ['waiting', 'delayed', 'running', 'dead', 'unreadable'] as const
 
 /**
  * The metrics for a peer's queue. While the engine is unresponsive, job counts are omitted rather than stale.
@@ -29,7 +29,7 @@ function jobCounts(queues: readonly QueueInfo[]): (readonly [Labels, number])[] 
   const sums = new Map<string, readonly [Labels, number]>()
   queues.forEach((queue, at) => {
     const service = at < maxServiceLabels ? queue.name : otherServicesLabel
-    for (const state of states) {
+    for (const state of jobStates) {
       const key = `${state} ${service}`
       const count = queue[state]
       if (count !== undefined) sums.set(key, [{ service, state }, count + (sums.get(key)?.[1] ?? 0)])

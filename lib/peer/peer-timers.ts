@@ -16,7 +16,7 @@ interface PeerTimer {
 export class PeerTimers {
   readonly #clock: Clock
   readonly #timers = new Set<PeerTimer>()
-  #running = false
+  #isRunning = false
 
   constructor(clock: Clock) {
     this.#clock = clock
@@ -26,16 +26,16 @@ export class PeerTimers {
     // As with `setTimeout`, the callback runs in the caller's async context.
     const timer: PeerTimer = { ms, run: AsyncResource.bind(run), repeats, cancel: undefined }
     this.#timers.add(timer)
-    if (this.#running) this.#schedule(timer)
+    if (this.#isRunning) this.#schedule(timer)
   }
 
   start(): void {
-    this.#running = true
+    this.#isRunning = true
     for (const timer of this.#timers) this.#schedule(timer)
   }
 
   stop(): void {
-    this.#running = false
+    this.#isRunning = false
     for (const timer of this.#timers) timer.cancel?.()
   }
 

@@ -4,7 +4,7 @@ import { warnOnce } from '../common/warnings.js'
 /** A deferred promise that can be replaced with a fresh one after it has settled. */
 export class ResettableDeferred<T> {
   readonly #deferred = deferred<T>()
-  #settled = false
+  #isSettled = false
   #wasRequested = false
 
   /** Returns the promise, and records that the application has requested it. */
@@ -18,16 +18,16 @@ export class ResettableDeferred<T> {
   }
 
   get isSettled(): boolean {
-    return this.#settled
+    return this.#isSettled
   }
 
   resolve(value: T): void {
-    this.#settled = true
+    this.#isSettled = true
     this.#deferred.resolve(value)
   }
 
   reject(error: unknown): void {
-    this.#settled = true
+    this.#isSettled = true
     this.#deferred.reject(error)
   }
 
@@ -44,7 +44,7 @@ export class ResettableDeferred<T> {
 
   /** Returns this deferred if it is still pending, or a new one if it has settled. */
   resetIfSettled(): ResettableDeferred<T> {
-    return this.#settled ? new ResettableDeferred() : this
+    return this.#isSettled ? new ResettableDeferred() : this
   }
 }
 

@@ -14,7 +14,7 @@
 
 /** The first byte of every frame, which distinguishes it from other protocols' frames. */
 export const frameMagic = 0x69
-export const version = 1
+export const frameVersion = 1
 
 export const frameHeaderBytes = 26
 export const partHeaderBytes = 4
@@ -43,7 +43,7 @@ export interface FrameHeader {
 export function writeHeader({ sender, receiver, acknowledged, first }: FrameHeader): Buffer {
   const header = Buffer.allocUnsafe(frameHeaderBytes)
   header[0] = frameMagic
-  header[1] = version
+  header[1] = frameVersion
   header.writeUIntBE(sender, 2, 6)
   header.writeUIntBE(receiver, 8, 6)
   header.writeUIntBE(acknowledged, 14, 6)
@@ -53,7 +53,7 @@ export function writeHeader({ sender, receiver, acknowledged, first }: FrameHead
 
 /** Parses a frame's header. Returns undefined if the bytes aren't a frame of this protocol. */
 export function readHeader(frame: Buffer): FrameHeader | undefined {
-  if (frame.length < frameHeaderBytes || frame[0] !== frameMagic || frame[1] !== version) return undefined
+  if (frame.length < frameHeaderBytes || frame[0] !== frameMagic || frame[1] !== frameVersion) return undefined
   return {
     sender: frame.readUIntBE(2, 6),
     receiver: frame.readUIntBE(8, 6),

@@ -4,7 +4,7 @@ import type { LinkDown } from '../net/transport.js'
 import { fromSystemKey, userKey } from '../peer/names.js'
 import type { PeerObserver, PeerPort } from '../peer/port.js'
 import { ServerDiscovery, type ServerSearchListener } from './discovery.js'
-import { frameMagic, partHeaderBytes, readHeader, splitIntoParts, version } from './frame.js'
+import { frameMagic, partHeaderBytes, readHeader, splitIntoParts, frameVersion } from './frame.js'
 import { decodeMessage, encodeMessage, HubMessageKind } from './message.js'
 import { type MessageImportance, RemotePeer } from './remote-peer.js'
 import type { ShutdownRegistry } from '../peer/shutdown/hooks.js'
@@ -597,7 +597,7 @@ export class AdapterHub implements PeerObserver {
     if (!this.#port.isRunning) return
     const needsAdvert = !this.#isAdvertised && this.#localServers.size > 0
     if (needsAdvert) this.#port.publishStartTime()
-    if (needsAdvert) this.#isAdvertised = this.#port.advertise(advertisementName, Uint8Array.of(version))
+    if (needsAdvert) this.#isAdvertised = this.#port.advertise(advertisementName, Uint8Array.of(frameVersion))
     let needsRecheck = needsAdvert && !this.#isAdvertised
     for (const peer of this.#remotePeers.values()) {
       if (!peer.isAlive && this.#port.clock.now() - peer.failedAt > failedPeerRetentionMs) {

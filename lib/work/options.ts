@@ -270,7 +270,7 @@ export function parseEnqueueSettings(userOptions: EnqueueOptions, maxPriority: n
     )
   }
   if (key !== undefined) encodeName('key', key, 'ERR_OPTION')
-  const after = options.after === undefined || options.after.length === 0 ? undefined : checkPredecessors(options.after)
+  const after = options.after === undefined || options.after.length === 0 ? undefined : checkDependencies(options.after)
   const { dedupe } = options
   const replaces = checkFlag('replace', options.replace ?? false)
   if (dedupe !== undefined) {
@@ -319,12 +319,12 @@ export function parseScheduleOptions(userOptions: ScheduleOptions, maxPriority: 
 }
 
 /** The maximum number of jobs that one job can depend on. */
-const maxPredecessors = 1_000
+const maxDependencies = 1_000
 
-function checkPredecessors(after: unknown): readonly string[] {
+function checkDependencies(after: unknown): readonly string[] {
   const tokens = checkStringArray('after', after)
-  if (tokens.length > maxPredecessors)
-    throw invalidArgument('after', tokens.length, `at most ${maxPredecessors} tokens`)
+  if (tokens.length > maxDependencies)
+    throw invalidArgument('after', tokens.length, `at most ${maxDependencies} tokens`)
   return tokens.map(checkToken)
 }
 

@@ -11,7 +11,7 @@ import { choices } from './choices.js'
 import type { Outcome, Scenario, Settings } from './scenario.js'
 
 /** The kinds of fault and recovery step that a run performs between calls. */
-const kinds = [
+const allStepKinds = [
   'crash',
   'vanish',
   'restart',
@@ -25,7 +25,7 @@ const kinds = [
   'withdraw',
   'stop',
 ] as const
-type StepKind = (typeof kinds)[number]
+type StepKind = (typeof allStepKinds)[number]
 
 /**
  * The services that every peer offers. `slots` gives each service's `[concurrency, queue]` options, which are low
@@ -104,7 +104,7 @@ class DispatchRun {
       report: (invariant, who, expected, found) =>
         void this.#violations.push({ invariant, atMs: this.sim.now() - this.#startMs, peers: who, expected, found }),
     })
-    const mixture = kinds.filter((kind) => kind === 'restart' || !randomChance(random, 0.35))
+    const mixture = allStepKinds.filter((kind) => kind === 'restart' || !randomChance(random, 0.35))
     this.#stepKinds = mixture.filter((kind) => !settings.without.includes(kind))
     this.#meanIntervalMs = 5 + random.below(60)
     this.#maxSteps = Math.min(

@@ -11,7 +11,7 @@ const joinIntervalMs = 2_000
 const joinTimeoutMs = 30_000
 
 /** Number of keys per peer. Each value has `valueBytes` bytes. */
-const keys = 10
+const keysPerPeer = 10
 const valueBytes = 100
 
 /** Measures how long it takes a new peer to receive all keys, and the other peers to discover it. */
@@ -27,7 +27,7 @@ export const join: Scenario = {
     const cluster = new Cluster({ peers, seed: settings.seed, conditions: { loss, latencyMs }, onCue })
     let isConverged = cluster.startAndJoinAll(progress)
     for (const peer of cluster.peers) {
-      for (let key = 0; key < keys; key++) peer.set(`key ${key}`, new Uint8Array(valueBytes).fill(key))
+      for (let key = 0; key < keysPerPeer; key++) peer.set(`key ${key}`, new Uint8Array(valueBytes).fill(key))
     }
     cluster.world.run(warmUpMs)
     const knownByAllMs: number[] = []
@@ -48,9 +48,9 @@ export const join: Scenario = {
           if (++introduced === others) knownMs = elapsedMs
         }
         // Only the original peers have keys.
-        if (notice.kind === 'set' && observer === joiner && ++values === peers * keys) knowsMs = elapsedMs
+        if (notice.kind === 'set' && observer === joiner && ++values === peers * keysPerPeer) knowsMs = elapsedMs
       }
-      cluster.announceAction({ kind: 'join', joiner, keys: peers * keys })
+      cluster.announceAction({ kind: 'join', joiner, keys: peers * keysPerPeer })
       cluster.start(joiner)
       const isComplete = cluster.world.runUntil(
         () => knownMs > 0 && knowsMs > 0 && cluster.isMembershipComplete(),

@@ -14,7 +14,7 @@ export interface Count {
 /** The offset of the message kind in an encoded message. */
 const kindOffset = 2
 
-const classes: Readonly<Record<number, TrafficClass>> = {
+const classByMessageKind: Readonly<Record<number, TrafficClass>> = {
   [Message.heartbeat]: 'liveness',
   [Message.echo]: 'liveness',
   [Message.digest]: 'repair',
@@ -24,7 +24,7 @@ const classes: Readonly<Record<number, TrafficClass>> = {
 
 /** Returns the traffic class of an encoded message. */
 export function getTrafficClass(message: Uint8Array): TrafficClass {
-  return classes[message[kindOffset] ?? 0] ?? 'repair'
+  return classByMessageKind[message[kindOffset] ?? 0] ?? 'repair'
 }
 
 /** Returns a set of counters that are all zero. */

@@ -48,7 +48,7 @@ const removeRoutingKeys = commands((command) => {
 })
 
 /** Bugs in releases up to 1.8.0. */
-export const bugsThroughV18: Readonly<Record<string, BugSwitch>> = {
+export const bugsUpTo1_8: Readonly<Record<string, BugSwitch>> = {
   /**
    * A joining peer advertised the end of its partial copy of a log as the end of that log. Other peers then mistook the
    * old events after that point for new ones.
@@ -65,7 +65,7 @@ export const bugsThroughV18: Readonly<Record<string, BugSwitch>> = {
 }
 
 /** Bugs in releases up to 1.7.0. Both were in the receiving peer. */
-export const bugsThroughV17: Readonly<Record<string, BugSwitch>> = {
+export const bugsUpTo1_7: Readonly<Record<string, BugSwitch>> = {
   /** `joined()` resolved with some keys missing if their writer updated them during the initial sync. */
   'joined-lacks-rewritten-keys': skipRuleInPastReleases('joinedHotKeys'),
   /**
@@ -75,7 +75,7 @@ export const bugsThroughV17: Readonly<Record<string, BugSwitch>> = {
 }
 
 /** Bugs in releases up to 1.5.0. */
-export const bugsThroughV15: Readonly<Record<string, BugSwitch>> = {
+export const bugsUpTo1_5: Readonly<Record<string, BugSwitch>> = {
   /**
    * A peer whose inbound traffic was blocked was still considered alive, or flapped between alive and dead. The
    * workaround cuts each of its inbound links instead, which has the same effect on the peer but isn't subject to the
@@ -106,7 +106,7 @@ export const bugsThroughV15: Readonly<Record<string, BugSwitch>> = {
 }
 
 /** Bugs in releases up to 1.2.0. */
-export const bugsThroughV12: Readonly<Record<string, BugSwitch>> = {
+export const bugsUpTo1_2: Readonly<Record<string, BugSwitch>> = {
   /**
    * If a call ended while its handler was waiting for a slot or for the source of its stream, the handler hung. Neither
    * the slot nor the source was ever released.
@@ -151,7 +151,7 @@ export const bugsThroughV12: Readonly<Record<string, BugSwitch>> = {
 }
 
 /** Bugs that only 1.0.0 and 1.1.0 have. */
-export const bugsThroughV11: Readonly<Record<string, BugSwitch>> = {
+export const bugsUpTo1_1: Readonly<Record<string, BugSwitch>> = {
   'long-log-stops': commands((command) =>
     'count' in command ? { ...command, count: Math.min(command.count, 50_000) } : command,
   ),

@@ -3,8 +3,8 @@ import { join } from 'node:path'
 import t from 'tap'
 import { present, loadRelease } from '../../simulation/release.js'
 import { formatPlan, readPlan, type SavedPlan } from './plan-file.js'
-import { bugsThroughV18, bugsThroughV15, bugsThroughV17 } from './fixed-bugs.js'
-import { hasBugsThroughV18, hasBugsThroughV15, hasBugsThroughV17, lacksPulls } from './switches.js'
+import { bugsUpTo1_8, bugsUpTo1_5, bugsUpTo1_7 } from './fixed-bugs.js'
+import { hasBugsUpTo1_8, hasBugsUpTo1_5, hasBugsUpTo1_7, lacksPulls } from './switches.js'
 import { mixedClusterReleases, releasedPackage, releases } from '../fixtures/release.js'
 import { search } from './fixtures/search.js'
 
@@ -42,9 +42,9 @@ t.test('the search finds no violations with fixed random seeds and signed logs',
 })
 
 const lastAffected = [
-  ...Object.keys(bugsThroughV15).map((name) => ({ name, version: '1.5.0', commit: '8a3ce06' })),
-  ...Object.keys(bugsThroughV17).map((name) => ({ name, version: '1.7.0', commit: '84d611b' })),
-  ...Object.keys(bugsThroughV18).map((name) => ({ name, version: '1.8.0', commit: '882367a' })),
+  ...Object.keys(bugsUpTo1_5).map((name) => ({ name, version: '1.5.0', commit: '8a3ce06' })),
+  ...Object.keys(bugsUpTo1_7).map((name) => ({ name, version: '1.7.0', commit: '84d611b' })),
+  ...Object.keys(bugsUpTo1_8).map((name) => ({ name, version: '1.8.0', commit: '882367a' })),
 ]
 
 for (const { name, version, commit } of lastAffected) {
@@ -58,10 +58,10 @@ for (const { name, version, commit } of lastAffected) {
 }
 
 t.test('the exclusions for bugs in versions 1.5.0, 1.7.0 and 1.8.0 do not apply to later releases', async (t) => {
-  t.notOk(hasBugsThroughV15(await loadRelease(await releasedPackage('4c08375'))))
-  t.notOk(hasBugsThroughV15(present))
-  t.notOk(hasBugsThroughV17(present))
-  for (const release of [present, { ...present, version: '1.10.0' }]) t.notOk(hasBugsThroughV18(release))
+  t.notOk(hasBugsUpTo1_5(await loadRelease(await releasedPackage('4c08375'))))
+  t.notOk(hasBugsUpTo1_5(present))
+  t.notOk(hasBugsUpTo1_7(present))
+  for (const release of [present, { ...present, version: '1.10.0' }]) t.notOk(hasBugsUpTo1_8(release))
 })
 
 t.test('only releases up to 1.6.0 are exempt from the checks for low-bandwidth links', async (t) => {

@@ -24,11 +24,11 @@ import { run } from './run.js'
 import { shrink, withFewerSteps } from './shrink.js'
 import {
   applyBugSwitches,
-  hasBugsThroughV18,
-  hasBugsThroughV15,
-  hasBugsThroughV17,
+  hasBugsUpTo1_8,
+  hasBugsUpTo1_5,
+  hasBugsUpTo1_7,
   isEarlyRelease,
-  hasBugsThroughV12,
+  hasBugsUpTo1_2,
   getBugSwitchNames,
 } from './switches.js'
 import { Tally } from './tally.js'
@@ -81,11 +81,11 @@ const isReal = options.real === true
 if (isReal && options.beside.length > 0) command.error('error: --real runs these sources only; leave out --beside')
 const releases = await Promise.all(options.beside.map(loadRelease))
 const applicableSwitches = getBugSwitchNames(
-  releases.some(hasBugsThroughV15),
-  releases.some(hasBugsThroughV12),
+  releases.some(hasBugsUpTo1_5),
+  releases.some(hasBugsUpTo1_2),
   releases.some(isEarlyRelease),
-  releases.some(hasBugsThroughV17),
-  releases.some(hasBugsThroughV18),
+  releases.some(hasBugsUpTo1_7),
+  releases.some(hasBugsUpTo1_8),
 )
 const activeSwitches = applicableSwitches.filter((name) => !options.allow.includes(name))
 

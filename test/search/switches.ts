@@ -2,15 +2,15 @@ import type { Release } from '../../simulation/release.js'
 import type { Rule } from './model/rules.js'
 import { knownIssues } from './known-issues.js'
 import type { Plan } from './plan.js'
-import { bugsThroughV18, bugsThroughV11, bugsThroughV15, bugsThroughV12, bugsThroughV17 } from './fixed-bugs.js'
+import { bugsUpTo1_8, bugsUpTo1_1, bugsUpTo1_5, bugsUpTo1_2, bugsUpTo1_7 } from './fixed-bugs.js'
 import type { BugSwitch } from './rewrite.js'
 
-const switches = {
-  ...bugsThroughV11,
-  ...bugsThroughV12,
-  ...bugsThroughV15,
-  ...bugsThroughV17,
-  ...bugsThroughV18,
+const bugSwitches = {
+  ...bugsUpTo1_1,
+  ...bugsUpTo1_2,
+  ...bugsUpTo1_5,
+  ...bugsUpTo1_7,
+  ...bugsUpTo1_8,
   ...knownIssues,
 }
 
@@ -20,12 +20,12 @@ export function isEarlyRelease({ Telepathine }: Release): boolean {
 }
 
 /** Whether a release is 1.2.0 or earlier, and so has the bugs in `bugsThroughV12`. */
-export function hasBugsThroughV12({ Telepathine }: Release): boolean {
+export function hasBugsUpTo1_2({ Telepathine }: Release): boolean {
   return !('isFounder' in Telepathine.prototype)
 }
 
 /** Whether a release is 1.5.0 or earlier, and so has the bugs in `bugsThroughV15`. */
-export function hasBugsThroughV15({ Gossip }: Release): boolean {
+export function hasBugsUpTo1_5({ Gossip }: Release): boolean {
   return !('flushAtExit' in Gossip.prototype)
 }
 
@@ -35,7 +35,7 @@ export function lacksPulls({ defaultConfig }: Release): boolean {
 }
 
 /** Whether a release is 1.7.0 or earlier, and so has the bugs in `bugsThroughV17`. */
-export function hasBugsThroughV17({ Telepathine }: Release): boolean {
+export function hasBugsUpTo1_7({ Telepathine }: Release): boolean {
   return !('flushShared' in Telepathine.prototype)
 }
 
@@ -43,7 +43,7 @@ export function hasBugsThroughV17({ Telepathine }: Release): boolean {
  * Whether a release is 1.8.0 or earlier, and so has the bugs in `bugsThroughV18`. This uses the version number, because
  * the API doesn't reveal it.
  */
-export function hasBugsThroughV18({ version = '' }: Release): boolean {
+export function hasBugsUpTo1_8({ version = '' }: Release): boolean {
   return /^1\.[0-8]\./.test(version)
 }
 
@@ -56,18 +56,18 @@ export function getBugSwitchNames(
   includeDiscoveryBugs = includeSilentGaps,
 ): string[] {
   return Object.keys({
-    ...(includeThroughV11 && bugsThroughV11),
-    ...(includeThroughV12 && bugsThroughV12),
-    ...(includeThroughV15 && bugsThroughV15),
-    ...(includeSilentGaps && bugsThroughV17),
-    ...(includeDiscoveryBugs && bugsThroughV18),
+    ...(includeThroughV11 && bugsUpTo1_1),
+    ...(includeThroughV12 && bugsUpTo1_2),
+    ...(includeThroughV15 && bugsUpTo1_5),
+    ...(includeSilentGaps && bugsUpTo1_7),
+    ...(includeDiscoveryBugs && bugsUpTo1_8),
     ...knownIssues,
   })
 }
 
 /** Works around the named bugs. Returns the plan with their triggers removed, and the rules that must be skipped. */
 export function applyBugSwitches(plan: Plan, names: readonly string[]): { plan: Plan; unchecked: Rule[] } {
-  const chosen = names.map((name) => switches[name] as BugSwitch)
+  const chosen = names.map((name) => bugSwitches[name] as BugSwitch)
   return {
     plan: chosen.reduce((result, each) => (typeof each === 'string' ? result : each(result)), plan),
     unchecked: chosen.filter((each) => typeof each === 'string'),

@@ -2,9 +2,9 @@ import type { Fact } from './facts.js'
 import type { Step } from './plan.js'
 import { isWriterIdEvent, type WriterIdEvent } from './writer-ids.js'
 
-const groups = ['steps', 'faults', 'thresholds', 'checks', 'excused', 'writerIds'] as const
+const tallyGroups = ['steps', 'faults', 'thresholds', 'checks', 'excused', 'writerIds'] as const
 
-type Group = (typeof groups)[number]
+type Group = (typeof tallyGroups)[number]
 
 /** Counts how often runs exercised each step, fault, threshold and rule. A count of zero reveals a gap in coverage. */
 export class Tally {
@@ -49,12 +49,12 @@ export class Tally {
   }
 
   merge(other: Tally): void {
-    for (const group of groups) this.addAll(group, other.#counts[group])
+    for (const group of tallyGroups) this.addAll(group, other.#counts[group])
   }
 
   /** Returns one line per group. */
   toString(): string {
-    return groups
+    return tallyGroups
       .filter((group) => Object.keys(this.#counts[group]).length > 0)
       .map((group) => {
         const counts = Object.entries(this.#counts[group]).sort(([a], [b]) => (a < b ? -1 : 1))

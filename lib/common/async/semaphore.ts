@@ -14,8 +14,8 @@ interface Waiter {
 export class Semaphore {
   readonly #maxHolders: number
   readonly #maxWeight: number
-  #holders = 0
-  #weight = 0
+  #holderCount = 0
+  #heldWeight = 0
   /**
    * The waiting callers, as a queue made of two stacks. The oldest caller is at the end of `#dequeueStack`. The size is
    * bounded by the number of concurrent callers.
@@ -29,7 +29,7 @@ export class Semaphore {
   }
 
   get isIdle(): boolean {
-    return this.#holders === 0
+    return this.#holderCount === 0
   }
 
   /** Acquires the semaphore, runs `task`, and releases the semaphore when it settles. */
@@ -53,14 +53,14 @@ export class Semaphore {
       this.#enqueueStack.push({ weight, admission })
       return admission.promise
     }
-    this.#holders++
-    this.#weight += weight
+    this.#holderCount++
+    this.#heldWeight += weight
     return undefined
   }
 
   release(weight: number): void {
-    this.#holders--
-    this.#weight -= weight
+    this.#holderCount--
+    this.#heldWeight -= weight
     while (!this.#isFull) {
       if (this.#dequeueStack.length === 0) this.#dequeueStack = this.#enqueueStack.splice(0).reverse()
       const next = this.#dequeueStack.pop()
@@ -77,6 +77,6 @@ export class Semaphore {
   }
 
   get #isFull(): boolean {
-    return this.#holders >= this.#maxHolders || this.#weight >= this.#maxWeight
+    return this.#holderCount >= this.#maxHolders || this.#heldWeight >= this.#maxWeight
   }
 }

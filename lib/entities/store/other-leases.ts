@@ -102,7 +102,7 @@ export class LeaseMonitor {
     }
     const { lease, revision, seenAt } = observed
     const isExpired = now - seenAt >= lease.leaseMs
-    const holder = this.#mayConnect(lease) ? lease.peer : own.peer
+    const holder = this.#canConnectToHolder(lease) ? lease.peer : own.peer
     if (!isExpired && !this.#isProcessGone(observed, now)) return holder
     if (this.#revokedHosts.size >= maxRevokedHosts) this.#revokedHosts.clear()
     const isRevoked = (await values.replace(group, id, revision, undefined)) !== undefined
@@ -117,7 +117,7 @@ export class LeaseMonitor {
    * original, and connecting would merge the two clusters. A copy of a queue directory is detectable, because it has a
    * different `place`. A copy of a database isn't, so with a database server, the holder must already be a known peer.
    */
-  #mayConnect({ peer, place }: LeaseValue): boolean {
+  #canConnectToHolder({ peer, place }: LeaseValue): boolean {
     const { router, own } = this.#deps
     return place === own.place && (place !== '' || router.port.state.view.peer(peer) !== undefined)
   }
@@ -145,7 +145,7 @@ export class LeaseMonitor {
     // If the lease has this peer's name and listener ID, this process is now listening on the lease holder's address,
     // so the holder must have exited.
     if (peer === own.peer) return site === own.site
-    if (router.registry.isAlive(peer) || !this.#mayConnect(observed.lease)) return false
+    if (router.registry.isAlive(peer) || !this.#canConnectToHolder(observed.lease)) return false
     // A refused connection proves that the holder is gone only if it went to the holder's own socket. So the holder
     // must be in this network namespace, or be the same incarnation as the cluster member with that name.
     const isMember = incarnation === router.port.state.view.peer(peer)?.incarnation

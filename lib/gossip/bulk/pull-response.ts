@@ -1,7 +1,7 @@
 import { thresholds } from '../../common/pure/thresholds.js'
 import type { Member } from '../membership/member.js'
 import { Message } from '../wire/message.js'
-import { writePartHead, type PullHead } from '../wire/pull.js'
+import { writePullPartHeader, type PullHead } from '../wire/pull.js'
 import { Batches, sendOffer, type BulkDeps, type BatchRange, type Recipient } from './batches.js'
 import type { MissingRange } from './missing-range.js'
 import { maxWindowBytes } from './window.js'
@@ -103,7 +103,7 @@ export class PullResponse {
 
   #sendPart({ offset, hasMore }: { offset: number; hasMore: boolean }, content: readonly Uint8Array[]): void {
     const { outbox } = this.#deps
-    const head = writePartHead(outbox.startMessage(Message.part), { token: this.#token, offset, hasMore })
+    const head = writePullPartHeader(outbox.startMessage(Message.part), { token: this.#token, offset, hasMore })
     outbox.stream('repair', this.#recipientName, [head, ...content])
   }
 

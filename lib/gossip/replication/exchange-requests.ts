@@ -230,7 +230,7 @@ export class ExchangeRequests {
     writer.varint(token)
     writer.u8(flags | digestFlags.receipt)
     writer.u48(0)
-    flow.writeRates(writer, now)
+    flow.encodeRates(writer, now)
     writeEntries(writer, [memberList.self], now)
     return writer.take()
   }
@@ -246,7 +246,7 @@ export class ExchangeRequests {
     writer.varint(token)
     writer.u8(flags | (rest > 0 ? digestFlags.range : 0) | (supportsPulls(memberList.self) ? digestFlags.pulls : 0))
     writer.u48(summary)
-    flow.writeRates(writer, now)
+    flow.encodeRates(writer, now)
     writeEntries(writer, [memberList.self, ...listed], now)
     if (rest > 0) this.#writeRange(writer, rest, now)
     const { checksum } = tables

@@ -164,7 +164,7 @@ export class Exchanges {
     const { flow, seeds } = this.#deps
     const head = readDigestHead(reader)
     if (head.isResponse && seeds.consumeProbeResponse(head.token, member, via)) return undefined
-    flow.readRates(reader, now)
+    flow.decodeRates(reader, now)
     const digest = readDigestRest(reader, head)
     if (head.isResponse && member !== undefined) this.#closeRequest(head.token, member, via, now)
     return digest
@@ -304,7 +304,7 @@ export class Exchanges {
     const writer = outbox.startMessage(Message.delta)
     writer.varint(delta.token)
     writer.u8(delta.kind === 'request' ? 1 : 0)
-    flow.writeRates(writer, now)
+    flow.encodeRates(writer, now)
 
     const wants = delta.wants.slice(0, Math.floor((config.maxFrameBytes - 1_000) / maxEntryBytes))
     const wantsBytes = wants.length * maxEntryBytes + 10
@@ -409,7 +409,7 @@ export class Exchanges {
     const isRequest = reader.u8() === 1
     if (!isRequest && seeds.consumeProbeResponse(token, sender, via)) return
     if (!isRequest && requests.get(token)?.partner === name) memberList.admit(name, incarnation)
-    flow.readRates(reader, now)
+    flow.decodeRates(reader, now)
     const hasEntries = this.#readSections(reader, name, via, now)
     const wanted = readEntries(reader)
     if (memberList.isJoining && !isRequest) this.#handleLogList(reader, token, header, via, now)

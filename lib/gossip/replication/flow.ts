@@ -218,13 +218,13 @@ export class FlowControl {
    * Encodes this peer's recent write rate and its rate limit, which every digest and delta carries. The limit is sent
    * as 0 if it isn't available for redistribution.
    */
-  writeRates(writer: Writer, now: number): void {
+  encodeRates(writer: Writer, now: number): void {
     writer.varint(Math.round(this.demand(now)))
     writer.varint(this.#rate < initialRate ? Math.round(this.#rate) : 0)
   }
 
   /** Reads another peer's recent write rate and rate limit, and redistributes the two peers' limits. */
-  readRates(reader: Reader, now: number): void {
+  decodeRates(reader: Reader, now: number): void {
     const demand = reader.varint()
     const rate = reader.varint()
     if (rate > 0) this.share(demand, rate, now)

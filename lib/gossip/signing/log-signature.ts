@@ -13,7 +13,7 @@ import { readTrailerLength, trailerLengthBytes } from '../state/value-heap.js'
 const signedFieldsBytes = 3 * 6 + 1 + saltBytes
 const maxSignedHeadBytes = signedFieldsBytes + maxSignatureBytes
 /** The size of the fixed fields at the end of a stored signed value: TTL, kind, number of hashes and trailer length. */
-const trailerFooterBytes = 6 + 1 + 1 + trailerLengthBytes
+const fixedTrailerBytes = 6 + 1 + 1 + trailerLengthBytes
 
 /**
  * The signed header of a batch of log entries. The owner signs it along with the batch's Merkle root. The batch has
@@ -429,7 +429,7 @@ function parseTrailer(entry: Entry): {
 } {
   const { bytes } = entry.chunk as { bytes: Uint8Array }
   const valueEnd = entry.offset + entry.length - readTrailerLength(bytes, entry.offset + entry.length)
-  const end = entry.offset + entry.length - trailerFooterBytes
+  const end = entry.offset + entry.length - fixedTrailerBytes
   const reader = new Reader(bytes, end)
   const lifetimeMs = reader.u48()
   const kind = reader.u8()

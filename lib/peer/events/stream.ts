@@ -112,7 +112,7 @@ export class Stream<T> implements AsyncIterableIterator<T> {
 
 /** The open streams of a peer, which end when it stops. */
 export class EventStreams {
-  readonly #open = new Set<Pick<Stream<unknown>, 'end' | 'isAwaited'>>()
+  readonly #openStreams = new Set<Pick<Stream<unknown>, 'end' | 'isAwaited'>>()
   readonly #warnIfNeverStarted: (method: string, isWaiting: () => boolean) => void
 
   constructor(warnIfNeverStarted: (method: string, isWaiting: () => boolean) => void) {
@@ -120,13 +120,13 @@ export class EventStreams {
   }
 
   open<T>(options: StreamOptions, subscribe: (push: (item: T) => void) => () => void): Stream<T> {
-    const stream = new Stream<T>(options, subscribe, (ended) => this.#open.delete(ended))
-    if (!stream.hasEnded) this.#open.add(stream)
-    this.#warnIfNeverStarted('watch() or listen()', () => [...this.#open].some(({ isAwaited }) => isAwaited))
+    const stream = new Stream<T>(options, subscribe, (ended) => this.#openStreams.delete(ended))
+    if (!stream.hasEnded) this.#openStreams.add(stream)
+    this.#warnIfNeverStarted('watch() or listen()', () => [...this.#openStreams].some(({ isAwaited }) => isAwaited))
     return stream
   }
 
   end(): void {
-    for (const stream of this.#open) stream.end()
+    for (const stream of this.#openStreams) stream.end()
   }
 }

@@ -77,7 +77,10 @@ export class Problems implements ReportSink {
   readonly #clock: Clock
   readonly #name: () => string
   readonly #logger: Logger | undefined
-  readonly #active = new Map<string, { readonly problem: Problem; readonly startedAt: number; endsAt: number }>()
+  readonly #activeProblems = new Map<
+    string,
+    { readonly problem: Problem; readonly startedAt: number; endsAt: number }
+  >()
   #counts = zeroCounts()
 
   constructor(clock: Clock, name: () => string, logger: Logger | undefined) {
@@ -88,7 +91,7 @@ export class Problems implements ReportSink {
 
   /** The active problems, oldest first. */
   get active(): Problem[] {
-    return Array.from(this.#active.values(), ({ problem }) => problem)
+    return Array.from(this.#activeProblems.values(), ({ problem }) => problem)
   }
 
   /** The number of active problems of each kind. */
@@ -144,12 +147,12 @@ export class Problems implements ReportSink {
     if (!this.isEnabled) return false
     const now = this.#clock.now()
     const key = `${kind} ${subject}`
-    const known = this.#active.get(key)
+    const known = this.#activeProblems.get(key)
     if (known !== undefined) known.endsAt = Math.max(known.endsAt, now + ttlMs)
     if (known !== undefined || this.#counts[kind] >= maxProblemsPerKind) return false
     const since = Math.round(this.#clock.wall())
     const problem = { kind, subject: toSafeLine(subject), cause: toSafeLine(cause), remedy: toSafeLine(remedy), since }
-    this.#active.set(key, { problem, startedAt: now, endsAt: now + ttlMs })
+    this.#activeProblems.set(key, { problem, startedAt: now, endsAt: now + ttlMs })
     this.#counts[kind]++
     this.totalCounts[kind]++
     this.revision++
@@ -159,9 +162,9 @@ export class Problems implements ReportSink {
   /** Clears the problems that are no longer being reported. */
   expire(): void {
     const now = this.#clock.now()
-    for (const [key, { problem, startedAt, endsAt }] of this.#active) {
+    for (const [key, { problem, startedAt, endsAt }] of this.#activeProblems) {
       if (now < endsAt) continue
-      this.#active.delete(key)
+      this.#activeProblems.delete(key)
       this.#counts[problem.kind as ProblemKind]--
       this.revision++
       // Don't log a loss or a warning as resolved, because it has only expired from the list and hasn't been fixed.
@@ -172,12 +175,12 @@ export class Problems implements ReportSink {
 
   /** Delays the expiry of all problems. Used after a stall, during which the checks couldn't report them again. */
   extendAll(ms: number): void {
-    for (const each of this.#active.values()) each.endsAt += ms
+    for (const each of this.#activeProblems.values()) each.endsAt += ms
   }
 
   /** Removes all problems without logging them as cleared, because a shutdown doesn't solve them. */
   clear(): void {
-    this.#active.clear()
+    this.#activeProblems.clear()
     this.#counts = zeroCounts()
     this.revision++
   }

@@ -1,7 +1,7 @@
 import type { RejectionKind } from '../../common/pure/rejection-cause.js'
 import type { Rejection } from '../types.js'
 
-const intervalMs = 10_000
+const reportIntervalMs = 10_000
 const maxReportsPerInterval = 16
 
 /** Counts rejected input. In each 10 s interval, it reports once per host and reason, and at most 16 times in total. */
@@ -38,7 +38,7 @@ export class Rejections {
     this.#unreportedCount++
     const now = this.#now()
     if (now >= this.#intervalEndsAt) {
-      this.#intervalEndsAt = now + intervalMs
+      this.#intervalEndsAt = now + reportIntervalMs
       this.#reportedInInterval.clear()
     }
     const key = `${address.replace(/:\d+$/, '')} ${reason}`

@@ -49,7 +49,7 @@ import { LocalConsumers } from './local-consumers.js'
 import { LocalLocks } from './local-locks.js'
 import { LocalStores } from './local-stores.js'
 import { LockTable } from './lock-table.js'
-import { recheckNotice, type SiblingListener } from './notices.js'
+import { recheckNotification, type SiblingListener } from './notices.js'
 import { recheckDelayMs } from '../dependencies.js'
 import { RecordTable } from './record-table.js'
 import { limitsRecordName, pausesRecordName, storeJobControl } from '../job-controls.js'
@@ -425,7 +425,7 @@ export class EmbeddedEngine implements Engine, SiblingListener {
     else if (line.startsWith('job ')) this.#consumers.poll(line.slice(4))
     else if (line.startsWith('cancel ')) this.#consumers.checkCancelled(line.slice(7))
     else if (line.startsWith('lock ')) this.#locks.handleNotice(...(line.slice(5).split(' ') as [string, string]))
-    else if (line === recheckNotice) this.#recheckAll()
+    else if (line === recheckNotification) this.#recheckAll()
   }
 
   #onOutcomeStored(token: string): void {

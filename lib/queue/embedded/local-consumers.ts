@@ -4,7 +4,7 @@ import { nextAttempt } from '../attempts.js'
 import type { CancelListener, AttemptCounting, Delivery, EngineConsumer, JobControls } from '../engine.js'
 import type { HeldJob } from './held-table.js'
 import type { EmbeddedJobStore } from './job-store.js'
-import { toNoticeName } from './notices.js'
+import { toSingleLineName } from './notices.js'
 import { RateLimiter } from '../rate-limiter.js'
 import { quarantineThreshold, quarantineRank, QuarantineSlot } from '../quarantine.js'
 import type { RecordTable } from './record-table.js'
@@ -120,7 +120,7 @@ export class LocalConsumers {
       isClaimStale: false,
       onIdle: [],
     }
-    const name = toNoticeName(service)
+    const name = toSingleLineName(service)
     const named = this.#consumersByJobName.get(name) ?? new Set()
     this.#consumersByJobName.set(name, named.add(consumer))
     this.#consumers.add(consumer)
@@ -173,7 +173,9 @@ export class LocalConsumers {
    * are polled.
    */
   poll(service?: string): void {
-    this.#poll(service === undefined ? this.#consumers : (this.#consumersByJobName.get(toNoticeName(service)) ?? []))
+    this.#poll(
+      service === undefined ? this.#consumers : (this.#consumersByJobName.get(toSingleLineName(service)) ?? []),
+    )
   }
 
   /** Polls for jobs for these consumers. Also checks whether any delayed job has become due, whatever its name. */

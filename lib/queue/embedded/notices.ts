@@ -10,13 +10,13 @@
 /**
  * The notification that tells a process that it may have missed other notifications, and must recheck the queue itself.
  */
-export const recheckNotice = 'look'
+export const recheckNotification = 'look'
 
 /**
  * Converts a job name for use in a change notification. It is truncated at its first newline, because a notification is
  * a single line.
  */
-export function toNoticeName(service: string): string {
+export function toSingleLineName(service: string): string {
   const end = service.indexOf('\n')
   return end < 0 ? service : service.slice(0, end)
 }

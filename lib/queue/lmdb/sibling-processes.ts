@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto'
 import { createConnection, createServer, type Server, type Socket } from 'node:net'
 import { createDebug } from '../../common/debug.js'
-import { recheckNotice, type SiblingListener } from '../embedded/notices.js'
+import { recheckNotification, type SiblingListener } from '../embedded/notices.js'
 import { type LivenessLocks, createLivenessLocks } from './liveness-locks.js'
 import { readLines } from './lines.js'
 import { type TransactionGate, OpenCoordinator } from './open-coordinator.js'
@@ -113,8 +113,8 @@ export class SiblingProcesses {
       this.#onConnect(siblingId, socket)
       // Both processes must recheck the queue, because either may have sent change notifications before they were
       // connected.
-      socket.write(`${recheckNotice}\n`)
-      this.#listener?.onNotice(recheckNotice)
+      socket.write(`${recheckNotification}\n`)
+      this.#listener?.onNotice(recheckNotification)
     })
   }
 
@@ -149,7 +149,7 @@ export class SiblingProcesses {
     if (sockets === undefined) this.#connections.set(id, new Set([socket]))
     else sockets.add(socket)
     socket.on('drain', () => {
-      if (this.#socketsWithDroppedNotices.delete(socket)) socket.write(`${recheckNotice}\n`)
+      if (this.#socketsWithDroppedNotices.delete(socket)) socket.write(`${recheckNotification}\n`)
     })
   }
 
@@ -159,7 +159,7 @@ export class SiblingProcesses {
     sockets?.delete(socket)
     // If there is still another connection to that process, use it to tell the process to recheck the queue. The
     // process may have missed the last notifications on the closed connection.
-    for (const other of sockets ?? []) return void other.write(`${recheckNotice}\n`)
+    for (const other of sockets ?? []) return void other.write(`${recheckNotification}\n`)
     if (sockets === undefined) return
     this.#connections.delete(id)
     // Reconnect to find out whether the sibling is dead, in which case the connection is refused.

@@ -7,7 +7,7 @@ import { join } from 'node:path'
 
 /** Maximum socket path length that all platforms accept, in bytes. */
 const maxPathBytes = 100
-const suffix = '.sock'
+const socketExtension = '.sock'
 
 /**
  * The sockets of the processes that have a queue open. Each process has one socket, named after its ID. The sockets are
@@ -33,11 +33,12 @@ export function openSocketDirectory(dir: string, id: string): SocketDirectory {
   const pathHash = createHash('sha256').update(dir).digest('base64url').slice(0, 16)
   const prefix = `telepathine-queue-${pathHash}-`
   if (process.platform === 'win32') return createSocketDirectory('\\\\.\\pipe\\', prefix, '')
-  if (Buffer.byteLength(join(dir, id + suffix)) <= maxPathBytes) return createSocketDirectory(dir, '', suffix)
-  if (process.platform !== 'linux') return createSocketDirectory(tmpdir(), prefix, suffix)
+  if (Buffer.byteLength(join(dir, id + socketExtension)) <= maxPathBytes)
+    return createSocketDirectory(dir, '', socketExtension)
+  if (process.platform !== 'linux') return createSocketDirectory(tmpdir(), prefix, socketExtension)
   // The path is too long for a socket, but a path through an open file descriptor is short enough.
   const file = openSync(dir, constants.O_RDONLY | constants.O_DIRECTORY)
-  return { ...createSocketDirectory(`/proc/self/fd/${file}`, '', suffix), close: () => closeSync(file) }
+  return { ...createSocketDirectory(`/proc/self/fd/${file}`, '', socketExtension), close: () => closeSync(file) }
 }
 
 function createSocketDirectory(dir: string, prefix: string, extension: string): SocketDirectory {

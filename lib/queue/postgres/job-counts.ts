@@ -17,13 +17,13 @@ const limitGrowthFactor = 10
 const maxScanned = 100_000
 
 /** The condition and column order of each index whose first column is `service`. */
-const indexes = {
+const indexesByState = {
   waiting: ["state = 'ready'", 'service, rank, id'],
   delayed: ["state in ('delayed', 'blocked')", 'service, due, id'],
   dead: ["state = 'dead'", 'service, id'],
 } as const
-type IndexedState = keyof typeof indexes
-const states = Object.keys(indexes) as IndexedState[]
+type IndexedState = keyof typeof indexesByState
+const states = Object.keys(indexesByState) as IndexedState[]
 
 type MutableJobCounts = Record<CountedState, number> & { service: string; atLeast: CountedState[]; heads: number[] }
 
@@ -81,7 +81,7 @@ function emptyJobCounts(name: Hex): MutableJobCounts {
 }
 
 function nextJobNameSql(name: string): string {
-  const firsts = Object.values(indexes).map(([condition, order]) => {
+  const firsts = Object.values(indexesByState).map(([condition, order]) => {
     return `(select service from @.jobs where ${condition} and service > ${name} order by ${order} limit 1)`
   })
   return `least(${firsts.join()})`
@@ -89,7 +89,7 @@ function nextJobNameSql(name: string): string {
 
 /** Returns an SQL expression that counts up to `limit` jobs in a state, for the job name in the column `name`. */
 function countJobsSql(state: IndexedState, limit: number): string {
-  const [condition, order] = indexes[state]
+  const [condition, order] = indexesByState[state]
   return `(select count(*) from (
     select from @.jobs where ${condition} and service = name order by ${order} limit ${limit}) counted)`
 }

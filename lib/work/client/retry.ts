@@ -87,7 +87,7 @@ const initialTokens = 20
  * that average exceeds `maxBusyRatio`.
  */
 const smoothingFactor = 0.02
-const maxBusyRatio = 0.5
+const maxBusyResponseRatio = 0.5
 
 /**
  * Limits retries of calls that were rejected because the worker was busy. When most workers are busy, retries only add
@@ -108,7 +108,7 @@ export class RetryBudget {
 
   /** Spends a token on a retry. Returns false if the budget doesn't allow a retry. */
   trySpend(): boolean {
-    if (this.#tokens < 1 || this.#busyRatio > maxBusyRatio) return false
+    if (this.#tokens < 1 || this.#busyRatio > maxBusyResponseRatio) return false
     this.#tokens--
     return true
   }

@@ -16,12 +16,12 @@ const formatVersion = 1
  * The format version for jobs that depend on other jobs (the `after` option). Workers on release 1.0.0 must not be able
  * to read such jobs, because they would start them too early.
  */
-const versionWithPredecessors = 2
+const versionWithDependencies = 2
 /**
  * The index of the first predecessor token among a job record's fields. Predecessors are the jobs in the `after`
  * option.
  */
-const firstPredecessorIndex = 12
+const firstDependencyIndex = 12
 /** Maximum size of an encoded job record, in bytes. */
 const maxRecordBytes = 1 << 20
 /**
@@ -101,7 +101,7 @@ export function encodeJob(job: JobRecord): Uint8Array {
     input: { format, bytes, blob },
     after,
   } = job
-  const jobVersion = after === undefined ? formatVersion : versionWithPredecessors
+  const jobVersion = after === undefined ? formatVersion : versionWithDependencies
   const fields = [jobVersion, from, key, attempts, backoffMs, expiresAt, enqueuedAt, trace, format, bytes, blob]
   if (after !== undefined) fields.push(timeoutMs, ...after)
   else if (timeoutMs !== undefined) fields.push(timeoutMs)
@@ -110,7 +110,7 @@ export function encodeJob(job: JobRecord): Uint8Array {
 
 /** Decodes a job record. Returns undefined if the bytes are malformed or were written by a newer release. */
 export function decodeJob(stored: Uint8Array): JobRecord | undefined {
-  const fields = decodeRecordFields(stored, versionWithPredecessors)
+  const fields = decodeRecordFields(stored, versionWithDependencies)
   const [, from, key, attempts, backoffMs, expiresAt, enqueuedAt, trace, format, bytes, blob, timeout] = fields
   const input = readStoredValue(format, bytes, blob)
   if (input === undefined || typeof from !== 'string' || !isOptionalString(key)) return undefined
@@ -120,9 +120,7 @@ export function decodeJob(stored: Uint8Array): JobRecord | undefined {
   if (trace !== undefined && !(trace instanceof Uint8Array)) return undefined
   const settings = { attempts, backoffMs, timeoutMs: isCount(timeout) ? timeout : undefined }
   const job = { from, key, settings, expiresAt, enqueuedAt, trace, input }
-  return fields.length > firstPredecessorIndex
-    ? { ...job, after: fields.slice(firstPredecessorIndex).map(String) }
-    : job
+  return fields.length > firstDependencyIndex ? { ...job, after: fields.slice(firstDependencyIndex).map(String) } : job
 }
 
 export function encodeOutcome(outcome: JobOutcome): Uint8Array {

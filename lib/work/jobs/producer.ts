@@ -126,7 +126,7 @@ export class JobProducer {
       warnOnce(`client ${service}`, `${cause}: ${remedy}`)
     }
     // The job has already been added, so a failure in this check must not cause `enqueue` to fail.
-    if (unknown.length > 0) this.#warnIfPredecessorUnknown(job, unknown).catch(() => undefined)
+    if (unknown.length > 0) this.#warnIfDependencyUnknown(job, unknown).catch(() => undefined)
     return token
   }
 
@@ -146,7 +146,7 @@ export class JobProducer {
     }
   }
 
-  async #warnIfPredecessorUnknown(job: NewJob, tokens: readonly string[]): Promise<void> {
+  async #warnIfDependencyUnknown(job: NewJob, tokens: readonly string[]): Promise<void> {
     const control = requireCapability(this.#store.engine, 'control', 'after')
     const known = await Promise.all(tokens.map((token) => control.has(token)))
     const unknown = tokens.find((_, at) => known[at] === false)

@@ -20,7 +20,7 @@ const maxBatchBytes = 256 << 10
  * How long to cache the set of job names that have running jobs. All schedules share the cache, because the query gets
  * slower with every job name in the queue.
  */
-const runningNamesCacheTtlMs = 1_000
+const runningJobNamesTtlMs = 1_000
 
 /**
  * Enqueues a schedule's jobs. The schedule's record contains the time of its last run. A peer advances that time and
@@ -32,7 +32,7 @@ export class ScheduledJobProducer {
   readonly #store: ScheduleStore
   readonly #missingConsumerCheck: MissingConsumerCheck | undefined
   /** Caches the job names that have running jobs. `atMs` is when they were queried, as Unix time in milliseconds. */
-  #runningNamesCache: { readonly atMs: number; readonly names: Promise<ReadonlySet<string>> } | undefined
+  #runningJobNamesCache: { readonly atMs: number; readonly names: Promise<ReadonlySet<string>> } | undefined
 
   constructor(port: PeerPort, engine: Engine, store: ScheduleStore, durableCheck?: MissingConsumerCheck) {
     this.#port = port
@@ -100,7 +100,7 @@ export class ScheduledJobProducer {
     // Cancel nothing if any job with this name is running, because the running job may be one of `tokens` that started
     // before it expired. If no job was running after `expiredAt`, it is safe to cancel, because an expired job can't
     // start.
-    if (left.length === 0 || (await this.#getRunningNames(expiredAt)).has(name)) return
+    if (left.length === 0 || (await this.#getRunningJobNames(expiredAt)).has(name)) return
     // The job may have had earlier attempts, so the outcome must not claim that it was never executed.
     const outcome = encodeOutcome({
       isDone: false,
@@ -114,15 +114,15 @@ export class ScheduledJobProducer {
     await Promise.all(left.map((token) => control.cancel(token, outcome)))
   }
 
-  #getRunningNames(sinceMs: number): Promise<ReadonlySet<string>> {
+  #getRunningJobNames(sinceMs: number): Promise<ReadonlySet<string>> {
     const atMs = this.#port.clock.wall()
-    const known = this.#runningNamesCache
-    if (known !== undefined && known.atMs >= sinceMs && Math.abs(atMs - known.atMs) < runningNamesCacheTtlMs)
+    const known = this.#runningJobNamesCache
+    if (known !== undefined && known.atMs >= sinceMs && Math.abs(atMs - known.atMs) < runningJobNamesTtlMs)
       return known.names
     const names = this.#engine
       .depths()
       .then((depths) => new Set(depths.filter(({ running }) => running !== 0).map(({ service }) => service)))
-    this.#runningNamesCache = { atMs, names }
+    this.#runningJobNamesCache = { atMs, names }
     return names
   }
 

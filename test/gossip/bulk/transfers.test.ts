@@ -7,7 +7,7 @@ import { getIdentity } from '../../../lib/gossip/identity.js'
 import { Reader, Writer } from '../../../lib/gossip/wire/bytes.js'
 import { writeUnknownEntry } from '../../../lib/gossip/wire/digest.js'
 import { clusterTag, Message, readHeader, writeHeader } from '../../../lib/gossip/wire/message.js'
-import { maxListedLogs, readPartHead } from '../../../lib/gossip/wire/pull.js'
+import { maxListedLogs, readPullPartHeader } from '../../../lib/gossip/wire/pull.js'
 import { Cluster } from '../fixtures/cluster.js'
 
 const tag = clusterTag(defaultConfig.cluster)
@@ -42,7 +42,7 @@ function source(sizes: readonly number[]) {
         const reader = new Reader(Buffer.concat(send.parts))
         const header = readHeader(reader, tag)
         if ('kind' in header && header.kind === Message.part)
-          parts.push({ ...readPartHead(reader), bytes: reader.left })
+          parts.push({ ...readPullPartHeader(reader), bytes: reader.left })
       }
       gossip.connections.backlog(stranger, 0, cluster.now)
     }

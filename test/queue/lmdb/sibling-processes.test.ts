@@ -1,5 +1,5 @@
 import t from 'tap'
-import { recheckNotice } from '../../../lib/queue/embedded/notices.js'
+import { recheckNotification } from '../../../lib/queue/embedded/notices.js'
 import { until } from '../../fixtures/until.js'
 import { connectTo, folder, neighbourIn } from '../fixtures/neighbour.js'
 
@@ -10,11 +10,11 @@ t.test('when two processes connect, both recheck the queue in case they missed n
   neighbours.notify('job s\n')
   greet()
   await until(() => lines().length > 0 && heard.length > 0)
-  t.strictSame(lines(), [recheckNotice], 'the new process')
-  t.strictSame(heard, [recheckNotice], 'the other one')
+  t.strictSame(lines(), [recheckNotification], 'the new process')
+  t.strictSame(heard, [recheckNotification], 'the other one')
   neighbours.notify('job s\n')
   await until(() => lines().length > 1)
-  t.strictSame(lines(), [recheckNotice, 'job s'])
+  t.strictSame(lines(), [recheckNotification, 'job s'])
 })
 
 t.test('processes exchange notifications, and detect when the other one dies', async (t) => {
@@ -28,8 +28,8 @@ t.test('processes exchange notifications, and detect when the other one dies', a
   t.strictSame(
     [one.heard, other.heard],
     [
-      [recheckNotice, 'job b'],
-      [recheckNotice, 'job a'],
+      [recheckNotification, 'job b'],
+      [recheckNotification, 'job a'],
     ],
   )
   other.neighbours.close()
@@ -54,6 +54,6 @@ t.test('limits the notifications buffered for a stalled process, then tells it t
   const grown = process.memoryUsage().external + process.memoryUsage().heapUsed - before
   t.ok(grown < 32 << 20, `${grown >> 20} MiB of 64`)
   socket.resume()
-  await until(() => lines().at(-1) === recheckNotice && lines().length > 1)
+  await until(() => lines().at(-1) === recheckNotification && lines().length > 1)
   t.ok(lines().length < 40_000, `${lines().length} lines were sent`)
 })

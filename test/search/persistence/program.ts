@@ -54,7 +54,7 @@ export class PersistenceProgram {
    * started.
    */
   readonly #minimumState = new MinimumState()
-  readonly #confirmed = new MinimumState()
+  readonly #savedState = new MinimumState()
   #state: 'new' | 'starting' | 'ready' | 'stopped' | 'dead' = 'new'
   #readyAt = Infinity
   #stopCount = 0
@@ -106,7 +106,7 @@ export class PersistenceProgram {
 
   onKilled(): void {
     this.#state = 'dead'
-    this.#setup.host.deadProcessData.push({ diedAt: this.#clock.now(), confirmed: this.#confirmed })
+    this.#setup.host.deadProcessData.push({ diedAt: this.#clock.now(), confirmed: this.#savedState })
   }
 
   /** Checks the peer's current state. `expected` is the data that it must have received from other peers. */
@@ -237,7 +237,7 @@ export class PersistenceProgram {
   }
 
   #recordSaved(floor: MinimumState): void {
-    this.#confirmed.merge(floor)
+    this.#savedState.merge(floor)
     this.#setup.host.confirmed.merge(floor)
   }
 
