@@ -1,7 +1,7 @@
 /**
  * Measures the throughput and latency of calls between two processes. NATS and Redis run as a third process, and only
- * BullMQ persists its calls. The other scenarios cover a slow worker, a killed worker, a large payload, and many
- * pending calls.
+ * BullMQ stores its calls (in Redis, without persistence). The other scenarios cover a slow worker, a killed worker, a
+ * large payload, and many pending calls.
  *
  * ```
  * node --import tsx bench/calls.ts [--rivals] [speed slow killed large memory]

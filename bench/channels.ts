@@ -1,7 +1,7 @@
 /**
  * Measures the throughput of 100-byte messages between agents on two channels of a channel server, using three
- * processes. No message may be lost or reordered. Also measures how quickly agents reconnect after their server is
- * killed.
+ * processes, and checks for lost or reordered messages. Also measures how quickly agents reconnect once a killed server
+ * has been restarted.
  *
  * ```
  * node --import tsx bench/channels.ts [--quick] [--json] [--repetitions 5]

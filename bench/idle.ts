@@ -1,7 +1,7 @@
 /**
  * Measures the traffic, CPU time and memory of 32 idle peers, each in its own process with default options. It waits 40
- * s and then measures for 15 s. Bytes are read from the loopback counters of a private network namespace, so the
- * systems have to run one after another.
+ * seconds (20 for Serf) and then measures for 15 seconds. Bytes are read from the loopback counters, in a private
+ * network namespace if possible, so the systems have to run one after another.
  *
  * The `patient` scenario measures how much CPU time a longer heartbeat interval saves, and how much it delays failure
  * detection. The `aged` scenario requires `--minutes`: it lets this library and Serf idle side by side for that long,

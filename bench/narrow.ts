@@ -1,7 +1,7 @@
 /**
- * Measures how long a reconnecting peer takes to receive 5 MB of keys over a 10 Mbit/s link. Five peers write them
- * while the link is down. It is always compared with a raw TCP stream of the same keys and values. Requires root and
- * iproute2.
+ * Measures how long a reconnecting peer takes to receive 5 MB of keys over a 10 Mbit/s link. Five peers write the keys
+ * while the link is down. Even without `--rivals`, the result is compared with a raw TCP stream of the same keys and
+ * values. Requires root and iproute2.
  *
  * ```
  * node --import tsx bench/narrow.ts [return]

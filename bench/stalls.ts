@@ -1,8 +1,8 @@
 /**
  * Measures the longest event loop stall while peers hold, receive and drop large amounts of state (see
- * `lib/stall-monitor.ts`). Each case has a writer and two readers, one of them with listeners, and its result is the
- * longest stall of the three. All peers use the `snapshot` option, and each repetition uses new processes. Set
- * `STALLS=map:500000` to select one kind of state and one size.
+ * `lib/stall-monitor.ts`). The cluster has a writer and two readers, one of them with listeners. Each case reports the
+ * longest stall among the peers that are running. All peers use the `snapshot` option, and each repetition uses new
+ * processes. Set `STALLS=map:500000` to select one kind of state and one size.
  *
  * ```
  * node --import tsx bench/stalls.ts [--repetitions N] [--quick] [--json]

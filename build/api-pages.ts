@@ -70,7 +70,10 @@ export function nameModules(app: Application): void {
   })
 }
 
-/** Gives each entry point a page that is titled with its import path and lists its exports and their methods. */
+/**
+ * Gives each entry point a page that is titled with its import path and lists its exports. A class with more than three
+ * methods also gets a list of them.
+ */
 export function layOutPages(app: Application): void {
   nameModules(app)
   app.renderer.defineRouter('subpath', SubpathRouter)

@@ -27,13 +27,16 @@ export interface DiagnosticMessages {
   'telepathine:peer:forgotten': PeerMessage
   /** Published when a gossip message is sent. Anti-entropy uses `digest` and `delta` to recover lost updates. */
   'telepathine:message:sent': GossipMessage
-  /** Published when a gossip message arrives. The message hasn't been parsed yet, so it may be malformed. */
+  /** Published when a gossip message arrives. The message hasn't been parsed yet, so it might be malformed. */
   'telepathine:message:received': GossipMessage
   /** Published for every rejected message or connection, unlike the `peer:rejected` event, which is sampled. */
   'telepathine:rejected': RejectedMessage
   /** Published when an incoming or outgoing connection to a peer is ready. */
   'telepathine:link:up': LinkMessage
-  /** Published when a connection closes or fails to open, unless this peer closed it. */
+  /**
+   * Published when a connection fails to open, or closes and isn't reopened. It isn't published when this peer drops a
+   * dead peer's connection or leaves the cluster.
+   */
   'telepathine:link:down': LinkDownMessage
   /** Published when a backlog makes `set` or `say` return `false` (`held`), and when it has been sent (`drained`). */
   'telepathine:backpressure': BackpressureMessage
@@ -208,7 +211,7 @@ export interface RefusedMessage {
   readonly self: string
   /** The name of the calling peer. */
   readonly from: string
-  /** The name of the requested service, which may not exist. Empty if the name is no longer known. */
+  /** The name of the requested service, which might not exist. Empty if the name is no longer known. */
   readonly service: string
   /** Why the call was rejected. */
   readonly reason: string

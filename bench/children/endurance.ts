@@ -99,7 +99,7 @@ function read(table: string): TableContents[string] {
 
 const recordError = (error: unknown): void => record({ kind: 'error', message: String(error) })
 
-/** Returns the parts of resident memory that heap snapshots don't show. Mapped files are only reported on Linux. */
+/** Returns a breakdown of resident memory, which heap snapshots don't show. Mapped files are only reported on Linux. */
 function residentMemoryBreakdown(): Record<string, number> {
   const young = getHeapSpaceStatistics().find(({ space_name }) => space_name === 'new_space')?.physical_space_size ?? 0
   const status = process.platform === 'linux' ? readFileSync('/proc/self/status', 'utf8') : ''

@@ -19,8 +19,8 @@ const CounterEntity = defineEntity('counter', {
   methods: {
     add: (counter) => ++counter.state.n,
     /**
-     * Reads the state without changing it. It echoes `text`, so that its payload is as large as that of the plain call
-     * that it is compared with.
+     * Reads the state without changing it. It echoes `text`, so that an entity read and a plain call have the same
+     * payload size.
      */
     read: (counter, text: string) => (counter.state.n > 0 ? text : undefined),
     where: (): string => peer.name,

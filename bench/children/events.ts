@@ -11,7 +11,7 @@ let arrived = { hash: '', time: 0 }
 const hash = (text: string): string => createHash('sha256').update(text).digest('hex')
 
 const commands = {
-  /** Starts the peer and subscribes to all events. */
+  /** Starts the peer, and listens for `tick` events and for the `large` event and key. */
   async start(kind: PeerKind, port: number, seeds: string[]): Promise<void> {
     const Peer = await loadPeer(kind)
     peer = new Peer(port, seeds, {})

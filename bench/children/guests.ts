@@ -13,7 +13,7 @@ interface Member {
   readonly work: Dispatcher
 }
 
-/** Maximum number of short-lived peers running at a time. */
+/** Number of short-lived peers to keep running. There is briefly one more while a peer is being replaced. */
 const maxShortLivedPeers = 4
 const ttlMs = 30_000
 const maxSharedBytes = 4 * 2 ** 20
@@ -35,7 +35,7 @@ async function join(seeds: string[], forgetAfterMS: number, http: boolean): Prom
 }
 
 /**
- * Uses each feature once: keys, events, maps, presence and calls. The call is allowed to fail, because its worker may
+ * Uses each feature once: keys, events, maps, presence and calls. The call is allowed to fail, because its worker might
  * be shutting down. Returns a function that removes the presence entry.
  */
 async function use({ peer, work }: Member, user: string): Promise<() => void> {

@@ -13,7 +13,7 @@ import { workloads } from './workloads.js'
 
 /**
  * The first port that workloads use. Ports are fixed because they are part of peer names, which determine the order of
- * the peers. The range lies between the tests' ports and the ephemeral ports.
+ * the peers. The range starts above the tests' ports, and just below Linux's ephemeral ports.
  */
 const basePort = 32_000
 const portsPerWorkload = 40
@@ -68,7 +68,7 @@ export async function measure(name: string, { probe, released, present }: Builds
     return runs
   }
 
-  // Use a port as a lock, because another run on this machine may be using the same port range.
+  // Use a port as a lock, because another run on this machine might be using the same port range.
   await using lock = createServer()
   const acquire = (): Promise<boolean> =>
     once(lock.listen(lockPort, '127.0.0.1'), 'listening').then(Boolean, () => false)

@@ -20,7 +20,7 @@ export interface InstructionWorkload {
 export interface TrafficWorkload {
   readonly kind: 'traffic'
   readonly description: string
-  /** Number of seeds to run. Defaults to 4. */
+  /** Number of random seeds to run the workload with. Defaults to 4. */
   readonly seeds?: number
   count(cluster: WorkloadCluster): Promise<Counts>
 }

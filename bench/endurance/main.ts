@@ -43,7 +43,7 @@ if (!Number.isSafeInteger(guests) || guests < 0)
 if (args.snapshots !== undefined) mkdirSync(args.snapshots, { recursive: true })
 
 const [stepsPerRound, stepMs] = [8, 125]
-/** The probability that a round stops or kills a process. */
+/** The probability that a round stops or kills a process. It doesn't apply to a round that starts a replacement. */
 const terminationProbability = 0.1
 /** How long the processes have to converge with the model after a round. */
 const convergenceTimeoutMs = 30_000
@@ -178,7 +178,7 @@ async function waitForConvergence(shared: string[], ended?: Member, killed?: Mem
 
 /**
  * Runs one round of the soak test. If the previous round terminated a process (`before`), this round starts a
- * replacement. Otherwise, it may terminate a process, which it then returns.
+ * replacement. Otherwise, it sometimes terminates a process, which it then returns.
  */
 async function runRound(before: Member | undefined): Promise<Member | undefined> {
   const retired = shuffle(random, retiredTables(round))
@@ -274,7 +274,7 @@ for (let i = 1; i <= reportCount && shouldContinue(); i++) {
       'snapshot',
       resolve(args.snapshots, `${i === reportCount ? 'end' : 'middle'}.heapsnapshot`),
     )
-    // Wait for the cluster to converge again, because a heap snapshot blocks the process, and the others may have
+    // Wait for the cluster to converge again, because a heap snapshot blocks the process, and the others might have
     // declared it dead.
     await waitForConvergence(activeTables(round))
   }

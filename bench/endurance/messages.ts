@@ -88,8 +88,8 @@ export class MessageModel {
   }
 
   /**
-   * Returns a message if the receivers are missing any of a sender's events. A killed sender may lose its last events,
-   * but all receivers must still have received the same ones.
+   * Returns a message if the receivers are missing any of a sender's events. A killed sender is allowed to lose its
+   * last events, but all receivers must still have received the same ones.
    */
   findMissingEvents(sender: Incarnation, receivers: readonly Incarnation[], isKilled: boolean): string[] {
     const heard = receivers.filter((each) => each !== sender).map(({ latest }) => latest.get(sender.serial) ?? 0)

@@ -20,13 +20,14 @@ const knownValue = (value: number): ExpectedValue => ({ candidates: [{ value, st
 export class TableModel {
   readonly #tables = new Map<string, Map<string, ExpectedValue>>()
   /**
-   * For each counter, the amounts that were added by a process that is being killed, in order. They may never reach the
-   * other processes.
+   * For each counter, the amounts that were added by a process that is being killed, in order. They might never reach
+   * the other processes.
    */
   readonly #possiblyLostAmounts = new Map<string, number[]>()
 
   /**
-   * Applies a write to the model. A write from a later test step always wins, but within one step, any writer can win.
+   * Applies a write to the model. A write overrides those from earlier test steps, unless it can be lost (`mayBeLost`).
+   * Within one step, any writer can win.
    */
   apply(write: Write, step: number, mayBeLost: boolean): void {
     const { table } = write
@@ -55,7 +56,7 @@ export class TableModel {
     return [...this.#iterateKeys(views)].flatMap(({ table, key, values }) => {
       const cell = this.#tables.get(table)?.get(key) ?? knownValue(0)
       let allowed = cell.candidates.filter(({ step }) => step >= cell.step).map(({ value }) => value)
-      // A killed process may lose its last additions to a counter, but only as a suffix: if one arrived, so did all
+      // A killed process can lose its last additions to a counter, but only as a suffix: if one arrived, so did all
       // earlier ones.
       for (const amount of this.#possiblyLostAmounts.get(table) ?? [])
         allowed = [...allowed, (allowed.at(-1) ?? 0) + amount]

@@ -18,7 +18,9 @@ const randomValueBytes = 1_000
 const readJson = <T>(file: string): T => JSON.parse(readFileSync(file, 'utf8')) as T
 const sizeOf = (entry: Entry): number => Buffer.byteLength(toJsonLine(entry))
 
-/** The distinct package.json files of the installed packages, by name and version, shuffled with a fixed seed. */
+/**
+ * The distinct package.json files of the installed packages, by name and version, shuffled with a fixed random seed.
+ */
 export function installedManifests(): Entry[] {
   const root = join(benchDir, '..')
   const { packages } = readJson<{ packages: object }>(join(root, 'package-lock.json'))

@@ -23,7 +23,8 @@ export interface MetricResult {
 }
 
 /**
- * Medians that differ by more than this factor are never a tie. Otherwise, a single outlier could hide any difference.
+ * Medians that differ by more than this factor are never a tie. Without this limit, a single outlier could widen a
+ * range enough to turn any difference into a tie.
  */
 export const maxTieRatio = 1.2
 
@@ -43,8 +44,9 @@ export interface Comparison {
 }
 
 /**
- * Compares this library with the best alternative, or returns undefined if there is nothing to compare. The result is a
- * tie if one median lies within the other's range, and the medians differ by at most a factor of {@link maxTieRatio}.
+ * Compares this library with the best alternative. Returns undefined if there is nothing to compare, or if the unit is
+ * `count`. The result is a tie if one median lies within the other's range, and the medians differ by at most a factor
+ * of {@link maxTieRatio}.
  */
 export function compareWithAlternatives({
   unit,

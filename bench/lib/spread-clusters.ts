@@ -31,7 +31,7 @@ export interface PropagationCluster {
   end(): Promise<void>
 }
 
-/** Number of processes that a cluster's members are spread over. Serf has one process per member instead. */
+/** Default number of processes that a cluster's members are spread over. Serf has one process per member instead. */
 const processCount = 4
 
 /**

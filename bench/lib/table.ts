@@ -53,7 +53,10 @@ function formatSample(measured: SampleStats | undefined): string {
   return count === 1 ? formatNumber(median) : `${formatNumber(median)} (${formatNumber(min)}–${formatNumber(max)})`
 }
 
-/** Formats a number with about three significant digits. */
+/**
+ * Formats a number for display. Integer digits are kept, and decimals are rounded to two or three significant digits in
+ * total.
+ */
 export function formatNumber(value: number): string {
   if (Number.isInteger(value) || Math.abs(value) >= 1_000) return Math.round(value).toLocaleString('en-US')
   const size = Math.abs(value)

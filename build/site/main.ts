@@ -58,7 +58,7 @@ const pages = readPages()
 const groups = parseSidebarGroups(pages.get(homePage)!.markdown)
 /**
  * A script that expands the first sidebar group by default. TypeDoc has no option for that, but it restores each
- * group's state from `localStorage`. The script catches errors, because the browser may block storage.
+ * group's state from `localStorage`. The script catches errors, because the browser might block storage.
  */
 const expandFirstGroupScript = `<script>try {
   localStorage[${JSON.stringify(`tsd-accordion-${groups[0]![0]}`)}] ??= 'true'

@@ -26,7 +26,10 @@ const linkPattern = /^```[^]*?^```$|`[^`]+`|\[((?:`[^`]+`|[^\]`[])*)\]\(([^)\s]+
 const headingPattern = /^```[^]*?^```$|^#+ (.+)$/gm
 const languages: Readonly<Record<string, string>> = { '': 'text', service: 'ini' }
 
-/** Returns README.md and all files that it links to, directly or indirectly, keyed by path. */
+/**
+ * Returns README.md and the files that it links to, directly or indirectly, keyed by path. Images, the API reference
+ * and the library's source are excluded.
+ */
 export function readPages(): Map<string, Page> {
   const pages = new Map<string, Page>()
   const paths = new Set([homePage])

@@ -70,7 +70,7 @@ export const program = new Command('telepathine')
 for (const add of commands) add(program)
 for (const command of program.commands) command.hook('preAction', warnAboutIgnoredOptions)
 
-/** Removes Commander's `error:` prefix and joins the lines, since the second may contain a suggestion. */
+/** Removes Commander's `error:` prefix and joins the lines, since the second line can contain a suggestion. */
 function toSingleLine(text: string): string {
   return text
     .replace(/^error: /, '')

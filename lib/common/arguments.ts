@@ -51,7 +51,7 @@ export function redactAndTruncate(text: string, maxLength = 100): string {
   return redacted.length > maxLength ? `${redacted.slice(0, maxLength)}…` : redacted
 }
 
-/** Only this many characters are redacted, which limits the time spent on a huge value. */
+/** A longer value is cut to this many characters before it is redacted, which limits the time spent on it. */
 const maxRedactLength = 16_384
 
 /** Whether a value is a promise, or anything else with `then`. */

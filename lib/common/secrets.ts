@@ -35,7 +35,7 @@ const hexValuePattern = /^(\W{0,2}[\da-f]{7})[\da-f]{25,}(\W{0,3})$/i
  * match ordinary key names such as `user:<email>`.
  */
 const hostCredentialsPattern = /^[^\s/:@]+:(?!\/\/)\S+(?=@[\w.-]+:\d+(?:\/|$))/
-/** Matches any text that {@link redact} would change. */
+/** Matches any text that the patterns in {@link redact} would change. */
 const possibleSecretPattern = /-----|:\/|=|":|[\w+/-]{43}/
 /** Quotes and punctuation that follow a value in a message. */
 const closingCharacters = `"'\\)]},;:`

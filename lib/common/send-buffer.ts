@@ -94,7 +94,7 @@ export class SendBuffer {
   }
 
   /**
-   * Returns the next messages to send, and marks them as sent. A single message may exceed either limit.
+   * Returns the next messages to send, and marks them as sent. A single message can exceed either limit.
    *
    * @param windowBytes the maximum number of sent but unacknowledged bytes
    */

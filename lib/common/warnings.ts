@@ -31,7 +31,7 @@ export interface Report {
   readonly subject: string
   /** What has happened. Other peers and the dashboard see this text too. */
   readonly cause: string
-  /** What the user can do. May be absent if the cause states the rule that was broken. */
+  /** What the user can do. It can be omitted if the cause states the rule that was broken. */
   readonly remedy?: string | undefined
   /**
    * What was lost, or undefined if the report is only a warning. A warning is logged once. Repeated losses are
@@ -40,7 +40,7 @@ export interface Report {
   readonly lossKind?: LossKind | undefined
   /** The number of things lost. Default: 1. */
   readonly count?: number | undefined
-  /** An error message. It may be sensitive, so it never leaves this process. */
+  /** An error message. It might be sensitive, so it is only logged or printed, and never sent to other peers. */
   readonly detail?: string | undefined
   /** If set, the process warning shows this error and its stack instead of the report's text. */
   readonly error?: Error | undefined

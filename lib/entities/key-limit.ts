@@ -1,7 +1,7 @@
 /**
  * A resource limit that all keys of an entity type share, designed so that one hot key can't starve the others. While
  * the total is below the limit, any key can acquire more. Beyond the limit, keys draw on a reserve that is as large as
- * the limit itself. Each key may then hold at most an equal share of the remaining reserve.
+ * the limit itself. A key can then acquire more only if it stays within an equal share of the remaining reserve.
  */
 export class KeyLimit {
   total = 0

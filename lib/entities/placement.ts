@@ -2,7 +2,7 @@ import { hash32, mix32 } from '../common/pure/hash.js'
 import type { Endpoint, ServiceRegistry } from '../work/routing/service-registry.js'
 import { getServiceNames } from './wire.js'
 
-/** Queues store ownership by shard, so neither this number nor {@link shardOf} may ever change. */
+/** Queues store ownership by shard, so this number and {@link shardOf} must never change. */
 export const shardCount = 1_024
 
 export function shardOf(key: string): number {
@@ -123,7 +123,7 @@ export class Placement {
     return this.#hosts.size === 0 ? peer === this.fallbackHost : this.#hosts.has(peer)
   }
 
-  /** Returns the host that should own a shard, or undefined if there are no hosts. */
+  /** Returns the host that should own a shard, or `fallbackHost` if no host accepts shards. */
   getAssignedHost(shard: number): string | undefined {
     this.#refreshHosts()
     return this.#hosts.size === 0 ? this.fallbackHost : (this.#assignments[shard] ??= this.#chooseHost(shard))

@@ -21,9 +21,9 @@ export const AdminMethod = { read: '\0read', delete: '\0delete' } as const
 export type TransferredState = readonly [string, number, boolean, Uint8Array]
 
 /**
- * A method call. `token` identifies one period of ownership of the shard. Once a host has rejected a call with that
- * token, it rejects all later ones too, so that no call can overtake another. `chain` lists the IDs of the running
- * calls that are waiting for this one, and is used to detect cycles.
+ * A method call. `token` identifies one period of ownership of the shard, and the host runs the call only if that token
+ * is still current. Otherwise, if the shard moved away and back, this call could overtake an earlier one that is being
+ * retried. `chain` lists the IDs of the running calls that are waiting for this one, and is used to detect cycles.
  */
 export type CallRequest = readonly [
   kind: typeof RequestKind.call,
@@ -44,7 +44,7 @@ export type EntityRequest =
    */
   | readonly [kind: typeof RequestKind.listen, key: string, token: number]
   /**
-   * Asks whether the sender may create the shard with no state. Used only without a queue. `view` is a hash of the
+   * Asks whether the sender can create the shard with no state. Used only without a queue. `view` is a hash of the
    * names of the hosts that the sender knows.
    */
   | readonly [kind: typeof RequestKind.isFree, shard: number, view: number]
@@ -68,7 +68,7 @@ export type EntityRequest =
 
 export const ReplyKind = { result: 0, moved: 1, threw: 2, failed: 3 } as const
 
-/** The response to an entity call. A primitive result may also be sent directly, without this wrapper. */
+/** The response to an entity call. A primitive result can also be sent directly, without this wrapper. */
 export type EntityReply =
   | readonly [kind: typeof ReplyKind.result, result: unknown]
   /** The call wasn't started, and the caller should look up the owner again. */
@@ -83,7 +83,7 @@ export function rejectedReply(code: ErrorCode, message: string): EntityReply {
   return [ReplyKind.failed, code, message, false]
 }
 
-/** Creates the error reply for a call whose method has run. */
+/** Creates the error reply for a call that might have been executed. */
 export function failedReply(code: ErrorCode, message: string): EntityReply {
   return [ReplyKind.failed, code, message, true]
 }

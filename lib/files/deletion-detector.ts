@@ -7,7 +7,7 @@ import { joinName, readDirEntries, type WatchedTree } from './watched-tree.js'
 /** The result of looking for a file on disk. Only `absent` proves a deletion that can be replicated to other peers. */
 export type FileObservation = { readonly kind: 'present' | 'absent' } | HiddenFile
 
-/** A file that isn't visible, but may still exist. */
+/** A file that isn't visible, but might still exist. */
 export interface HiddenFile {
   readonly kind: 'unknown'
   /** The symlink or directory that hides the file. The empty string means the root. */

@@ -41,9 +41,9 @@ export function isSameDirectory(a: DirectoryIdentity | undefined, b: DirectoryId
 }
 
 /**
- * Whether the directory `before` has been swapped for another, `now`, that may lack the changes made in it. A remounted
- * volume is one example. Returns false if `now` was created on the same file system after those changes, because that
- * indicates a deliberate replacement, for example by a build.
+ * Whether the directory `before` has been swapped for another, `now`, that might lack the changes made in `before`. A
+ * remounted volume is one example. Returns false if `now` was created on the same file system after those changes,
+ * because that indicates a deliberate replacement, for example by a build.
  */
 export function isSwappedDirectory(now: DirectoryIdentity | undefined, before: DirectoryIdentity | undefined): boolean {
   if (!now || !before || isSameDirectory(now, before)) return false

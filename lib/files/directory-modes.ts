@@ -20,8 +20,9 @@ export function ancestorModes(root: string, name: string): number[] {
 }
 
 /**
- * Syncs directory permissions, so that a receiver's directories are never readable by more users than the sender's. All
- * calls are synchronous, so that concurrent writes can't undo each other's restrictions.
+ * Syncs directory permissions, so that a receiver's directories aren't readable by more users than the sender's. If the
+ * user created the root, or a directory's mode can't be changed, a warning is printed instead. All calls are
+ * synchronous, so that concurrent writes can't undo each other's restrictions.
  */
 export class DirectoryModes {
   readonly #root: string

@@ -17,8 +17,8 @@ const pollIntervalMs = 250
 /** The number of polls between full scans, which detect changes on file systems that don't generate events. */
 const pollsPerScan = 240
 /**
- * If this many events arrive between two polls, some may have been dropped. It is half the size of the Linux event
- * queue.
+ * If this many events arrive between two polls, some might have been dropped. This is half the default size of the
+ * Linux event queue.
  */
 const eventBurstThreshold = 8_192
 /** A file is reported as busy after this many consecutive checks find that it has changed. */
@@ -44,7 +44,7 @@ export interface FileWatcherOptions {
   onRootReplaced?(): void
 }
 
-/** A file that may still be changing. */
+/** A file that might still be changing. */
 interface ChangingFile {
   /** The file's state at the last check, or null before the first check. */
   state: FileState | undefined | null
@@ -99,7 +99,7 @@ export class FileWatcher {
   #eventsAtLastPoll = WatchedTree.eventCount
   /** Whether the last poll found a burst of file system events, some of which may have been dropped. */
   #hadEventBurst = false
-  /** The files that existed when `close` was called. If they are deleted later, that isn't reported. */
+  /** The known files that existed when `close` was called. If they are deleted later, that isn't reported. */
   #filesAtClose = new Set<string>()
 
   private constructor(path: string, isDirectory: boolean, settleMs: number, options: FileWatcherOptions) {

@@ -24,7 +24,7 @@ export function pathError(path: string, platform: NodeJS.Platform = process.plat
  * undefined otherwise.
  *
  * The rules of the strictest common operating system apply everywhere, because two peers' directories could otherwise
- * never converge. Drive letters, device names and `..` must not escape the directory on any system.
+ * never converge. They also reject drive letters, device names and `..`, which could escape the directory.
  */
 export function fileNameError(name: string): string | undefined {
   const issue = basicPathError(name, maxNameBytes)

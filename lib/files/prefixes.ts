@@ -20,7 +20,7 @@ class PrefixRegistry extends Map<DirectoryUsage, string> {}
 export function claimPrefix(port: PeerPort, use: DirectoryUsage, prefix: string): () => void {
   const all = port.getOrCreate(PrefixRegistry, () => new PrefixRegistry())
   for (const [other, otherPrefix] of all) {
-    // A `FileInput` and a `FileOutput` may share a prefix, because they are the two ends of a one-way sync.
+    // A `FileInput` and a `FileOutput` can share a prefix, because they are the two ends of a one-way sync.
     const isPair = other.kind !== use.kind && other.kind !== 'sync' && use.kind !== 'sync'
     if (isPair || other.path === use.path || !(prefix.startsWith(otherPrefix) || otherPrefix.startsWith(prefix)))
       continue

@@ -5,12 +5,12 @@ import { isStoppedError } from './share.js'
 
 /**
  * How long to wait for another peer to take over publishing a file that has no publisher. The delay is multiplied by
- * the number of peers whose names sort before this peer's. The wait is limited because those peers may not have the
- * file.
+ * the number of live, syncing peers whose names sort before this peer's. The wait is limited because those peers might
+ * not have the file.
  */
 const takeoverDelayMs = 2_000
 /**
- * How long recent file records stay published after `close`, because they may not have reached other peers yet. A
+ * How long recent file records stay published after `close`, because they might not have reached other peers yet. A
  * record is recent if it was published less than this long ago.
  */
 const recordTtlAfterCloseMs = 60_000

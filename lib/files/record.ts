@@ -8,8 +8,8 @@ import { toPublishedMode, defaultFileMode, type FileOnDisk } from './shared-dire
 export type FileRecord = SharedFile | DeletedFile
 
 /**
- * A file's version vector. It has one entry for each {@link FileSync} run that has changed the file. The value is the
- * time of that run's latest change that is included in this version.
+ * A file's version vector. It has one entry for each of the last 32 {@link FileSync} runs that changed the file. The
+ * value is the time of that run's latest change that is included in this version.
  */
 export type Lineage = Readonly<Record<string, number>>
 
@@ -77,7 +77,10 @@ export interface FileVersion extends Ancestry {
 
 const maxTimestamp = 8.64e15
 const maxIdLength = 64
-/** Maximum number of entries in a record's version vector, and in its list of directory modes. */
+/**
+ * Maximum number of entries in a received record's version vector, and in its list of directory modes. A longer list is
+ * ignored.
+ */
 const maxListLength = 1_024
 
 /**

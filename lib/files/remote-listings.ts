@@ -158,7 +158,7 @@ function authoritativeListings(
 }
 
 /**
- * Whether a listing may include a file, either by name or because it lists an ancestor directory as having unknown
+ * Whether a listing might include a file, either by name or because it lists an ancestor directory as having unknown
  * contents. Ancestor directories are ignored if the listing belongs to the `FileInput` that published the file, because
  * that input always lists the file by name.
  */

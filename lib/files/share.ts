@@ -32,7 +32,7 @@ const closeDrainTimeoutMs = 5_000
 export interface FileEvents {
   /** Emitted when a local file is published to other peers. */
   shared: [name: string, bytes: number]
-  /** Emitted when this peer stops publishing a file. */
+  /** Emitted when this peer publishes a file's deletion. */
   withdrawn: [name: string]
   /** Emitted when a file from another peer is written to the local directory. */
   written: [name: string, bytes: number]
@@ -130,7 +130,7 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
 
   /** Acquires resources and processes the existing files. */
   protected abstract open(): Promise<void>
-  /** Syncs one file. If this fails, it is retried later. */
+  /** Syncs one file. If this fails, it is retried later, unless the file's name is invalid. */
   protected abstract update(name: string): Promise<void>
 
   /** @internal Whether a file can be updated concurrently with other files. */

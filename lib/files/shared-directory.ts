@@ -45,7 +45,7 @@ export interface FileOnDisk {
   readonly data: Buffer
   /** The modification time, in Unix ms. */
   readonly time: number
-  /** Set if the owner may execute the file. */
+  /** Set if the owner can execute the file. */
   readonly executable?: true
   /** The permission bits, if they are more restrictive than {@link defaultFileMode}. */
   readonly mode?: number
@@ -474,7 +474,7 @@ function writableOnWindows(mode: number): number {
   return process.platform === 'win32' ? mode | 0o200 : mode
 }
 
-/** Whether the owner may execute a file with this mode. */
+/** Whether the owner can execute a file with this mode. */
 function isExecutable(mode: number): boolean {
   return (mode & 0o100) !== 0
 }

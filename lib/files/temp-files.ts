@@ -6,7 +6,7 @@ import { tempFilePrefix } from './name.js'
 
 /** Matches the file name of a path returned by {@link tempPathIn}. */
 export const tempFilePattern = new RegExp(`^\\${tempFilePrefix}[\\w-]{12}$`)
-/** A temporary file newer than this may belong to a process that is still writing it. */
+/** A temporary file newer than this might belong to a process that is still writing it. */
 const staleTempFileAgeMs = 60_000
 
 /** Returns a unique temporary path in a directory. Watchers ignore such paths. */

@@ -91,8 +91,8 @@ export class Trash implements BackupStore {
   }
 
   /**
-   * Saves a copy of a file, or emits a warning if it can't. Rejects only if `saveElsewhere` also fails, for a reason
-   * other than a full disk.
+   * Saves a copy of a file, or emits a warning if it can't. Rejects only if the `saveElsewhere` fallback is used, and
+   * either the file can't be read or saving it fails for a reason other than a full disk.
    */
   async backUp(name: string, path: string): Promise<void> {
     try {

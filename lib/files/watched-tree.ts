@@ -59,7 +59,10 @@ export class WatchedTree {
 
   /** The root's real path. When watching a single file, the root is the file's directory. */
   realRoot = ''
-  /** The names that are symlinks. The operating system doesn't report changes to their targets. */
+  /**
+   * The names that are symlinks. Empty unless `followsLinks` is set. The operating system doesn't report changes to
+   * their targets.
+   */
   readonly links = new Set<string>()
   readonly #path: string
   /** The file's name, if the watched path is a single file rather than a directory. */
@@ -241,7 +244,7 @@ export class WatchedTree {
   }
 }
 
-/** Lists a directory, returning each name as raw bytes because it may not be valid UTF-8. */
+/** Lists a directory, returning each name as raw bytes because it might not be valid UTF-8. */
 export async function readDirEntries(
   path: string,
 ): Promise<{ readonly name: Buffer; isDirectory(): boolean; isFile(): boolean }[]> {

@@ -30,7 +30,10 @@ export interface GossipConfig {
   readonly acceptablePauseMs: number
   /** Lower bound for the standard deviation of heartbeat intervals. */
   readonly minDeviationMs: number
-  /** Time from suspicion to death if enough observers confirm it. */
+  /**
+   * Time from suspicion to death if enough observers confirm it. Peers that haven't suspected the member themselves
+   * usually wait twice as long.
+   */
   readonly minSuspicionMs: number
   /** Time from suspicion to death if no other observer confirms it. */
   readonly maxSuspicionMs: number
@@ -67,13 +70,13 @@ export interface GossipConfig {
    * `tables/id-handoff.ts`.
    */
   readonly counterHandoff: boolean
-  /** The seed for hashing keys. It is random, so that a sender can't choose keys that collide. */
+  /** The random seed for hashing keys, so that a sender can't choose keys that collide. */
   readonly hashSeed: number
   /** Maximum total size of the events retained per peer for replication. The oldest are dropped first. */
   readonly maxEventBytes: number
   /** Maximum number of known peers, including dead ones. */
   readonly maxPeers: number
-  /** The size of the send backlog at which `set` and `say` start returning false. */
+  /** The size of the send backlog at which `set` and `say` start returning false. Flow control can lower this limit. */
   readonly sendBudgetBytes: number
   /** The size of the send backlog at which `set` and `say` start throwing `ERR_OVERLOAD`. */
   readonly maxBacklogBytes: number
@@ -82,7 +85,7 @@ export interface GossipConfig {
 /** The overhead that each entry counts toward `maxStateBytes` or `maxEventBytes`, in addition to its key and value. */
 export const entryOverheadBytes = 100
 
-/** The extra space beyond `maxStateBytes` that the library's reserved keys may use. */
+/** The extra space beyond `maxStateBytes` that the library's reserved keys can use. */
 export const reservedKeyHeadroomBytes = 16 << 20
 
 /** Metadata, capabilities and membership messages can be up to this size, even if `maxValueBytes` is lower. */

@@ -19,10 +19,7 @@ export function createTrafficCounters(): Record<TrafficClass, TrafficCounter> {
   return { news: { messages: 0, bytes: 0 }, repair: { messages: 0, bytes: 0 }, liveness: { messages: 0, bytes: 0 } }
 }
 
-/**
- * The kinds of events (`Notice`) that aren't about a specific peer. They must not be delivered before the pending key
- * changes of any peer.
- */
+/** Internal events (`Notice`) of these kinds must not be delivered before the pending key changes of any peer. */
 const globallyOrderedNotices: ReadonlySet<Notice['kind']> = new Set(['joined', 'omitted'])
 
 const noEffects: Effects = { sends: [], notices: [], links: undefined, drops: [] }
@@ -33,8 +30,8 @@ export class EffectQueue {
   /** Number of calls to `reject`. */
   rejected = 0
   /**
-   * Emits the `delete` notices for the keys of a removed log, spread over several ticks. Later notices about the same
-   * peer are queued here too, to preserve their order.
+   * Emits the internal `delete` events for the keys of a removed log, spread over several ticks. Later events about the
+   * same peer are queued here too, to preserve their order.
    */
   readonly slices = new Slices()
   /** The effects collected so far. Undefined while there are none, so that idle calls allocate nothing. */

@@ -3,7 +3,7 @@ import type { OmissionCause } from './state/omissions.js'
 
 /**
  * The actions that the host must perform after a call to {@link Gossip}, in this order: update the connections, send
- * the messages in the given order, and deliver the notices.
+ * the messages in the given order, and deliver the internal events (`notices`).
  */
 export interface Effects {
   /** Messages to other peers. */
@@ -24,9 +24,9 @@ export interface Send {
    * which is opened if necessary.
    */
   readonly via: 'datagram' | 'stream'
-  /** The buffers that make up the message. Don't modify them, because other sends may share them. */
+  /** The buffers that make up the message. Don't modify them, because other sends might share them. */
   readonly parts: readonly Uint8Array[]
-  /** Whether the message belongs to the initial sync or to a repair, which are the only ones that may be compressed. */
+  /** Whether the message belongs to the initial sync or to anti-entropy. Other messages are never compressed. */
   readonly isRepair: boolean
 }
 

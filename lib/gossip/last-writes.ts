@@ -14,7 +14,7 @@ export class LastWrites {
   #unsavedVersion = 0
   #unsavedWriteAt = 0
 
-  /** Version of the last write of any kind, or 0 before the first. */
+  /** The version of the last set, deletion or event, or 0 before the first. Writes to internal keys are ignored. */
   get lastWriteVersion(): number {
     return this.#lastWriteVersion
   }

@@ -111,7 +111,7 @@ export class LogListener implements KeyLogListener {
     if (running === undefined || member?.log !== log) return
     if (entry.kind !== Kind.set) return running.liveness.onMembershipEntry(member, entry, now)
     running.memberList.introduce(member, copyValue(entry))
-    // Check here too, because releases up to 1.7.0 may never publish their start time.
+    // Check here too, because releases up to 1.7.0 might never publish their start time.
     this.#expectEventsIfStartedLater(log)
   }
 }

@@ -30,8 +30,8 @@ export interface GossipStats {
    */
   readonly lagMs: number
   /**
-   * The numbers of periodic anti-entropy exchanges, of repairs (`pulled`), and of exchanges of either kind that got no
-   * response.
+   * The numbers of anti-entropy exchanges started to resolve a mismatch (`pulled`), of all other exchanges (`regular`),
+   * and of those of either kind that got no response.
    */
   readonly exchanges: { readonly regular: number; readonly pulled: number; readonly unanswered: number }
   /** The number of suspected losses being checked, plus the number of logs being pulled. */

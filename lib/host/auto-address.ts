@@ -12,8 +12,8 @@ import { seedFunctionError } from './seed-function-poller.js'
 import { seedPollIntervalMs } from './seed-lookups.js'
 
 /**
- * How long to keep trying to detect the address. A seed's hostname may not resolve until some time after the first peer
- * has started.
+ * How long to keep trying to detect the address, if the peer has seeds. A seed's hostname might not resolve until some
+ * time after the first peer has started.
  */
 const detectionTimeoutMs = 30_000
 const retryDelayMs = 1_000
@@ -35,9 +35,9 @@ export interface OwnAddressDeps {
 }
 
 /**
- * Detects the address of a peer with `address: 'auto'`. It prefers a local address that appears in the seeds, then the
- * source address of the route to a seed or to the database behind `queue.peers()`, and finally the machine's only
- * address. It never guesses among several interfaces.
+ * Detects the address of a peer with `address: 'auto'`. It prefers a local address that appears in the seeds, and then
+ * the source address of the route to a seed or to the database behind `queue.peers()`. If no seed has an address, it
+ * falls back to the machine's only non-loopback address. It never guesses among several interfaces.
  *
  * @throws TelepathineError `ERR_ADDRESS` if no address is found in time, or `ERR_STOPPED` if `signal` is aborted
  */
@@ -116,7 +116,7 @@ async function chooseAddress(
   port: number,
   local: LocalAddresses,
 ): Promise<string | undefined> {
-  // Prefer non-loopback seeds, because a hosts file may map the machine's own name to a loopback address.
+  // Prefer non-loopback seeds, because a hosts file can map the machine's own name to a loopback address.
   const remote = listed.filter(({ host }) => !isLoopback(host))
   if (remote.length === 0 && toDatabase !== undefined) return toDatabase
   // Sort so that all peers prefer the same address family, regardless of the order of their DNS responses.

@@ -73,7 +73,7 @@ export class SeedAddresses {
     return address
   }
 
-  /** Returns all seeds except those that point to the peer called `name`. */
+  /** Returns the initial and added seeds, except those that point to the peer called `name`. */
   allExceptOwn(name: string): string[] {
     return [...this.#addresses].filter((address) => !this.isOwn(address, name))
   }
@@ -83,7 +83,7 @@ export class SeedAddresses {
     return [...this.#addresses, ...this.#functionResult].some((address) => this.isOwn(address, name))
   }
 
-  /** Returns all seeds, for use before the peer's name is known. */
+  /** Returns the initial and added seeds, for use before the peer's name is known. */
   all(): string[] {
     return [...this.#addresses]
   }

@@ -10,7 +10,7 @@ import { seedPollIntervalMs, initialRetryDelayMs } from './seed-lookups.js'
 const callTimeoutInPolls = 6
 /**
  * This peer is reported as missing from `queue.peers()` only after this many consecutive calls, because the first calls
- * may happen before a dispatcher has registered it.
+ * can happen before a dispatcher has registered it.
  */
 const minCallsMissingSelf = 3
 /**

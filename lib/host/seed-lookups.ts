@@ -12,7 +12,7 @@ const log = createDebug('telepathine:host')
 export const seedPollIntervalMs = 5_000
 /**
  * The DNS lookup interval for a seed hostname that doesn't lead to any live peer. It is shorter than the normal
- * interval because the seed may restart at a new address, and a restarted seed waits only 5 s for other peers to
+ * interval because the seed might restart at a new address, and a restarted seed waits only 5 s for other peers to
  * connect.
  */
 const fastPollIntervalMs = 1_000
@@ -63,7 +63,10 @@ export class SeedLookups {
     this.#deps = deps
   }
 
-  /** If a seed has a hostname, resolves it immediately and then periodically. */
+  /**
+   * If a seed has a hostname, resolves it immediately and then periodically. Lookups are skipped while a live peer has
+   * the seed as its name.
+   */
   watch(seed: string): void {
     const { seeds, transport, clock } = this.#deps
     const target = seeds.hostNameTarget(seed)
@@ -134,7 +137,7 @@ export class SeedLookups {
     this.#updateBusyState()
     if (addresses === undefined) return
     const listed = addresses.map((each) => (seeds.isOwn(each, name) ? name : each))
-    // A peer that is named by a hostname doesn't know its own IP address. Any of these addresses may be its own, so
+    // A peer that is named by a hostname doesn't know its own IP address. Any of these addresses might be its own, so
     // assume that this peer is one of the seeds.
     if (listed.length > 1 && isIP(parseAddress(name).host) === 0) listed.push(name)
     if (!this.#isStopped) this.#deps.onAddresses(seed, listed)

@@ -49,7 +49,7 @@ export class UnsentWrites {
     const version = this.#latestVersion()
     let waiting: (() => boolean)[] | undefined
     return () => {
-      // Versions restart with each incarnation, so the latest version may now be lower than the `version` captured
+      // Versions restart with each incarnation, so the latest version might now be lower than the `version` captured
       // above.
       if (this.#sentVersion < Math.min(version, this.#latestVersion())) return true
       waiting ??= this.#pendingQueueChecks()

@@ -17,11 +17,12 @@ const queueHeaders = ['x-telepathine-delay-ms', 'x-telepathine-attempts']
 const selectionHeaders = ['x-telepathine-target', 'x-telepathine-tags', 'x-telepathine-select']
 
 /**
- * Whether a task should be stored in the queue instead of being sent directly to a worker. A task is stored if its
- * headers require the queue, or if the client sent `Prefer: respond-async` and the service has durable workers.
+ * Whether a task should be stored in the queue instead of being sent directly to a worker. If the headers only ask for
+ * one of the two, they decide. If they ask for neither, the task is stored if the client sent `Prefer: respond-async`
+ * and the service has durable workers.
  *
- * If the headers ask for both the queue and a direct call, this emits a process warning. Such a task can only be stored
- * if the client also sent `Prefer: respond-async`.
+ * If the headers ask for both, this emits a process warning. Such a task can only be stored if the client also sent
+ * `Prefer: respond-async`.
  */
 export function isDurableTask(work: Dispatcher, exchange: Exchange, name: string): boolean {
   const given = (headers: readonly string[]): string | undefined => headers.find((each) => exchange.header(each))

@@ -85,7 +85,8 @@ export function toNonRetryableError(error: unknown): HTTPError {
 
 function getErrorStatus(error: TelepathineError & CallDetails): number {
   if (isInvalidInput(error)) return 422
-  // A write that failed with `ERR_QUEUE` may still have been stored, so `maybeExecuted` defaults to true for that code.
+  // A write that failed with `ERR_QUEUE` might still have been stored, so `maybeExecuted` defaults to true for that
+  // code.
   const { code, maybeExecuted = code === 'ERR_QUEUE' } = error
   const status = statusByCode[code]
   return maybeExecuted === true && (isRetryableStatus(status) || code === 'ERR_NO_WORKER') ? 502 : status

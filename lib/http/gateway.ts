@@ -22,7 +22,9 @@ export interface GatewayOptions extends GuardOptions {
   readonly headersMs?: number
   /** WebSocket handlers, keyed by path. */
   readonly webSockets?: ReadonlyMap<string, UpgradeHandler>
-  /** How long a connection can be inactive before it is closed. Defaults to 60 s. */
+  /**
+   * How long a connection can be inactive before it is closed, unless it is waiting for a response. Defaults to 60 s.
+   */
   readonly idleMs?: number
   /** Called just before a route handles a request. */
   readonly onRouteStart?: (route: Route, response: ServerResponse) => void
@@ -40,8 +42,9 @@ const requestTimeoutMs = 300_000
 /** How often Node.js checks for requests that have timed out, unless `headersMs` is shorter. */
 const timeoutCheckIntervalMs = 1_000
 /**
- * How long an idle connection stays open. This must exceed the idle timeout of load balancers, which defaults to 60 s.
- * If the peer closed the connection first, it could lose an in-flight request, and not every request is safe to retry.
+ * How long a connection stays open between requests. This must exceed the idle timeout of load balancers, which
+ * defaults to 60 s. If the peer closed the connection first, it could lose an in-flight request, and not every request
+ * is safe to retry.
  */
 const keepAliveTimeoutMs = 75_000
 /** Maximum number of open connections. Each one can buffer `maxHeaderBytes` of headers plus a body. */
@@ -159,8 +162,8 @@ export class Gateway {
   }
 
   /**
-   * Closes each connection after its next response. Idle connections stay open, because a load balancer may be about to
-   * send a request, which would fail if the connection closed.
+   * Closes each connection after its next response. Idle connections stay open, because a load balancer might be about
+   * to send a request, which would fail if the connection closed.
    */
   drain(): void {
     this.#isDraining = true

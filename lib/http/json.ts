@@ -4,7 +4,7 @@
  * - A Map becomes an array of pairs, and a Set becomes an array.
  * - A bigint becomes a decimal string, binary data becomes base64, and a RegExp becomes its string form.
  * - An Error becomes an object with its name, message, code and data.
- * - undefined, NaN and infinite numbers become null.
+ * - undefined, NaN and infinite numbers become null, except that undefined object properties are omitted.
  */
 export function toJSON(value: unknown): string {
   return JSON.stringify(value, replacer) ?? 'null'

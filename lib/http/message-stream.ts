@@ -26,7 +26,7 @@ export class MessageStream {
     const ping = this.#isNDJSON ? '\n' : ': ping\n\n'
     this.#pingTimer = setInterval(() => response.writableLength === 0 && response.write(ping), pingIntervalMs).unref()
     signal.addEventListener('abort', () => clearInterval(this.#pingTimer))
-    // Report dropped messages on the `drain` event, because there may be no later write to trigger the report.
+    // Report dropped messages on the `drain` event, because there might be no later write to trigger the report.
     response.on('drain', () => this.#reportDropped())
   }
 

@@ -8,8 +8,8 @@ const log = createDebug('telepathine:http')
 /** Minimum time between queries. */
 const minQueryIntervalMs = 1_000
 /**
- * Minimum delay before the next query, as a multiple of the previous query's duration. Queries can be expensive:
- * counting 20,000 dead letters keeps JetStream busy for 150 ms.
+ * Delay before the next query, as a multiple of the previous query's duration, up to `maxCooldownMs`. Queries can be
+ * expensive: counting 20,000 dead letters keeps JetStream busy for 150 ms.
  */
 const queryCooldownFactor = 9
 const maxCooldownMs = 10_000
@@ -23,13 +23,14 @@ interface QueueSource<Info> {
 }
 
 /**
- * Queries the queue engine for job counts, and shares each result among all callers. It queries at most once per
- * second, keeps the engine busy for at most a tenth of the time, and never runs two queries concurrently.
+ * Queries the queue engine for job counts, and shares each result among all callers. It queries at most once per second
+ * and never runs two queries concurrently. To limit the load on the engine, it also waits nine times as long as the
+ * last successful query took, up to 10 s.
  */
 export class QueuePoller<Info = QueueInfo> {
   readonly #clock: Clock
   readonly #work: QueueSource<Info>
-  /** The result of the latest query, which may still be pending. */
+  /** The result of the latest query, which might still be pending. */
   #latestResult: Promise<readonly Info[] | undefined> | undefined
   #nextQueryAt = -Infinity
   #isPending = false
@@ -73,7 +74,7 @@ export class QueuePoller<Info = QueueInfo> {
 }
 
 /**
- * Creates a poller for `work.overview()`, whose large counts may be lower bounds. The metrics use exact counts, but the
+ * Creates a poller for `work.overview()`, whose large counts can be lower bounds. The metrics use exact counts, but the
  * dashboard polls too often to afford them.
  */
 export function createOverviewPoller(clock: Clock, work: Dispatcher): QueuePoller<QueueOverview> {

@@ -17,8 +17,8 @@ export interface AsyncResult {
 }
 
 /**
- * Stores the results of asynchronous tasks until clients fetch them by token. Tokens are random, so only a client that
- * was given the token can read the result.
+ * Stores the results of asynchronous tasks for a limited time, so that clients can fetch them by token. Tokens are
+ * random, so only a client that was given the token can read the result.
  */
 export class AsyncResults {
   readonly #results = new Map<string, AsyncResult & { expires?: NodeJS.Timeout }>()

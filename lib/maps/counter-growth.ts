@@ -38,13 +38,13 @@ export interface CounterGrowthMonitorDeps {
  * process can leave its old shares behind. The monitor keeps running totals, so it never scans the counters.
  */
 export class CounterGrowthMonitor {
-  /** Whether there are so many shares that a warning may be needed. */
+  /** Whether there are so many shares that a warning might be needed. */
   isCheckDue = false
   readonly #deps: CounterGrowthMonitorDeps
   #shareCount = 0
   /** At index `n`, the number of counters that have more than `n` shares. */
   readonly #countersWithMoreShares: number[] = []
-  /** The counter that most recently reached half of `maxShares`, if it is still that large. */
+  /** The counter that most recently grew to at least half of `maxShares`, if it is still that large. */
   #oversizedCounter: Table | undefined
   /**
    * The expected number of shares per counter, based on the cluster's number of peers and of writer IDs (the IDs under
@@ -124,7 +124,7 @@ export class CounterGrowthMonitor {
     }
     const { valueBytes, limitBytes } = tables.stats
     // If every restart adds shares to the `persistShared` directory, warn regardless of the cluster's size, because the
-    // process may never run long enough to learn how many peers there are.
+    // process might never run long enough to learn how many peers there are.
     const growsDisk = lastWrites.areTablesSaved && (!view.config.counterHandoff || writerIds.hasCreatedIdBeforeJoin)
     // Once half of `maxSharedBytes` is used, warn regardless of `#expectedSharesPerCounter`. That estimate is too high
     // if some peers never increment a counter.

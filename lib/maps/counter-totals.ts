@@ -15,7 +15,7 @@ export const maxShareBytes = 64
 export const maxShares = 100_000
 
 /**
- * Computes the values of a peer's counters. A counter has a share for each process that has ever added to it, so
+ * Computes the values of a peer's counters. A counter can have a share for each process that has ever added to it, so
  * summing them on every read can be slow. For counters with more than a few shares, this class keeps a running sum and
  * updates it whenever a share changes. The sum is exact, so rounding errors don't accumulate.
  */
@@ -23,14 +23,14 @@ export class CounterTotals {
   readonly #runningSums = new WeakMap<Table, ExactSum>()
 
   /**
-   * Updates a counter's running sum after a share has been set or deleted. `previous` is the record that the row held
-   * before, if it had a value.
+   * Updates a counter's running sum after a share has been set or deleted. `previous` is the share's encoded value
+   * before the change, if it had one.
    */
   handleShareChange(table: Table, row: number, previous: RecordRange | undefined): void {
     const sum = this.#runningSums.get(table)
     if (sum === undefined) {
-      // Start a running sum once the table has too many rows to scan on each read. That includes the rows of deleted
-      // shares.
+      // Start a running sum once the table has too many entries to scan on each read. That includes the tombstones of
+      // deleted shares.
       if (table.rowCount <= thresholds.maxSummedShares) return
       thresholdHits.maxSummedShares++
       return void this.#runningSums.set(table, sumShares(table))

@@ -116,7 +116,7 @@ export class Counter extends EventEmitter<CounterEvents> {
    * using it afterward. If a process adds to the counter after the deletion but before learning of it, that process's
    * entire share is kept. To reset a counter that is in use, call `add(-counter.value)` from one process instead.
    *
-   * @returns `true` if any process had added to the counter.
+   * @returns `true` if this peer knew of any shares to delete.
    * @throws A `TelepathineError` with code `ERR_OVERLOAD` or `ERR_STOPPED`.
    */
   delete(): boolean {

@@ -11,14 +11,14 @@ export interface Handle {
 /**
  * Caches map, counter or presence handles by name, so that the application always sees the same object for a name. A
  * handle without listeners or other state is held weakly and recreated on demand, because it takes more memory than a
- * small table, and an application may read an unbounded number of names.
+ * small table, and an application can read an unbounded number of names.
  */
 export class HandleCache<T extends Handle> {
   readonly #create: (name: string) => T
   readonly #strongRefs = new Map<string, T>()
   readonly #weakRefs = new Map<string, WeakRef<T>>()
   readonly #finalizer = new FinalizationRegistry<string>((name) => {
-    // Check first, because a new handle may have been created for this name since the old one was collected.
+    // Check first, because a new handle might have been created for this name since the old one was collected.
     if (this.find(name) === undefined) this.#weakRefs.delete(name)
   })
 
@@ -55,7 +55,7 @@ export class HandleCache<T extends Handle> {
 }
 
 /**
- * The handles on which `setMaxListeners` was called. They are tracked explicitly, because a handle's limit may equal
+ * The handles on which `setMaxListeners` was called. They are tracked explicitly, because a handle's limit might equal
  * the default now, but must survive if the default changes later.
  */
 const handlesWithListenerLimit = new WeakSet<Handle>()

@@ -23,9 +23,9 @@ const mapOptions = new OptionReader<SharedMapOptions>(['deletionMS'])
 /** Options for a {@link SharedMap}. */
 export interface SharedMapOptions {
   /**
-   * How long peers remember that a key was deleted or expired, in milliseconds. Must be at least 10 seconds. A peer or
-   * disk that is offline for longer can bring the key back. Default: one day, or 30 days for deletions if
-   * `persistShared` is set.
+   * How long peers remember that a key was deleted or expired, in milliseconds. Values below 10 seconds are raised to
+   * 10 seconds. A peer or disk that is offline for longer than this time can bring the key back. Default: one day, or
+   * 30 days for deletions if `persistShared` is set.
    */
   deletionMS?: number | undefined
 }
@@ -74,7 +74,7 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
   /** The map's table, or undefined while it has no entries. */
   #table: Table | undefined
   /**
-   * The callbacks of the open `watch()` streams. The set is created lazily to save memory, because an application may
+   * The callbacks of the open `watch()` streams. The set is created lazily to save memory, because an application can
    * open many maps synchronously, and none of them can be garbage-collected until it yields to the event loop.
    */
   #watchers: Set<(change: SharedChange<V>) => void> | undefined

@@ -207,8 +207,8 @@ export class Presence<M = unknown, End = () => void> extends EventEmitter<Presen
  */
 const presencePrefix = '\0p'
 /**
- * How long to wait before restoring the entries of a peer that has reconnected. It may have removed some while it was
- * unreachable, and those deletions need time to arrive.
+ * How long to wait before restoring the entries of a peer that has reconnected. The peer might have removed some of
+ * them while it was unreachable, and those deletions need time to arrive.
  */
 const restoreDelayMs = 1_000
 

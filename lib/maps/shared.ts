@@ -39,7 +39,10 @@ export class SharedRegistry implements PeerObserver {
     (name) => new Presence(this.tables, this.#presences, this.presenceTracker, name),
   )
 
-  /** @param onBeliefDeleted called when another peer has deleted a key that it had adopted with `believe` */
+  /**
+   * @param onBeliefDeleted called when any peer, including this one, has deleted a key that it had adopted with
+   *   `believe`
+   */
   constructor(peer: SharedDataDeps, onBeliefDeleted: (key: string) => void) {
     this.tables = new SharedTables(peer, {
       onTableChange: (table, change) => {
@@ -121,7 +124,10 @@ export class SharedRegistry implements PeerObserver {
     return iterateSizes([...this.#store.ofKind('M')])
   }
 
-  /** Returns the name and size of each presence list. */
+  /**
+   * Returns the name and size of each presence list that is in use. A size can include names whose peers are gone (see
+   * `Presence.storedSize`).
+   */
   presenceSizes(): Iterable<CollectionSize> {
     return Array.from(this.#presences.retained.values(), ({ name, storedSize }) => ({ name, size: storedSize }))
   }
@@ -212,7 +218,7 @@ export class SharedRegistry implements PeerObserver {
     this.presenceTracker.handleNotices(batch)
     const { growthMonitor } = this.tables
     // If this peer has just founded a cluster, check for excessive counter shares without the usual delay. There is no
-    // member list to wait for, and the process may be a short-lived script that is about to exit.
+    // member list to wait for, and the process might be a short-lived script that is about to exit.
     if (growthMonitor.isCheckDue && batch.some(({ kind }) => kind === 'founded'))
       this.tables.defer(() => growthMonitor.check())
   }

@@ -3,7 +3,10 @@ import { counter, type Family, unlabeled, type Quantiles } from './families.js'
 
 /** Interval of the timer whose delay is measured. */
 const resolutionMs = 20
-/** The length of a measurement window. Quantiles cover the current window and the previous one. */
+/**
+ * The length of a measurement window. Each quantile is reported as the higher of its values in the current window and
+ * the previous one.
+ */
 const windowMs = 30_000
 const quantiles = [0.5, 0.99, 1] as const
 const nsPerSecond = 1e9

@@ -24,7 +24,10 @@ export function queueFamilies(query: () => Promise<readonly QueueInfo[] | undefi
   ]
 }
 
-/** Returns the number of jobs for each job name and each state that the engine reports. */
+/**
+ * Returns the number of jobs for each job name and each state that the engine reports. Names beyond `maxServiceLabels`
+ * are summed under `_other`.
+ */
 function jobCounts(queues: readonly QueueInfo[]): (readonly [Labels, number])[] {
   const sums = new Map<string, readonly [Labels, number]>()
   queues.forEach((queue, at) => {

@@ -97,7 +97,10 @@ function durationSamples(services: OutcomeCounts['services']) {
   return Array.from(services, ([service, { seconds }]) => [{ service }, seconds] as const)
 }
 
-/** Returns one sample for each service that this peer serves. */
+/**
+ * Returns one sample for each of the application's services on this peer. Services beyond `maxServiceLabels` are summed
+ * under `_other`.
+ */
 function perServiceSamples(
   router: MessageRouter | undefined,
   select: (slots: { readonly running: number; readonly waiting: number; readonly concurrency: number }) => number,

@@ -11,7 +11,7 @@ import { toError } from '../common/thrown.js'
 const log = createDebug('telepathine:nanite')
 
 /**
- * Emitted as an `error` event on the peer when a push, or a request without a callback, didn't run or may not have
+ * Emitted as an `error` event on the peer when a push, or a request without a callback, didn't run or might not have
  * finished. `code` gives the reason, and `peer` identifies the agent. If `maybeExecuted` is `false`, you can resend the
  * push without the risk of running it twice.
  */
@@ -20,7 +20,7 @@ export class LostPushError extends CallError {
   readonly type: string
   /** The payload as it was when the push was sent. */
   readonly payload: unknown
-  /** The push's {@link Deliverable.token}. The mapper and the agent may both report the same push. */
+  /** The push's {@link Deliverable.token}. The mapper and the agent can both report the same push. */
   readonly token: string
 
   /** @internal */

@@ -24,7 +24,7 @@ const maxConcurrentSends = 64
 const maxConcurrentReceives = 4
 /** Maximum number of unfinished file broadcasts per agent, and of files waiting to be received per subscription. */
 const maxPendingFiles = 10_000
-/** Maximum encoded size of `meta`, which is the same as for a dispatcher's calls. */
+/** Maximum encoded size of `meta`, which is the same as the default limit for a dispatcher's calls. */
 const maxMetaBytes = 64 << 20
 /** Maximum total size of the files written to one directory, in bytes. */
 const maxDirectoryBytes = 2 ** 36
@@ -40,8 +40,8 @@ export interface BroadcastOptions {
   /** An arbitrary value to pass to each subscriber's `reader`. It is copied immediately. */
   meta?: unknown
   /**
-   * How long agents have to receive the file once it is offered, in milliseconds. After that, they are reported as
-   * missing. Default: 60,000.
+   * How long agents have to receive the file once they are notified of it, in milliseconds. After that, they are
+   * reported as missing. Default: 60,000.
    */
   timeout?: number | undefined
 }
@@ -85,14 +85,15 @@ interface FileBroadcast {
 }
 
 /**
- * Transfers files between agents. The sender offers a file to all subscribers, and each of them streams it at its own
- * pace. A slow receiver therefore doesn't delay the others, and a receiver that disappears leaves nothing to clean up.
+ * Transfers files between agents. The sender notifies all subscribers with a `FileOffer` message, and each of them
+ * streams the file at its own pace. A slow receiver therefore doesn't delay the others, and a receiver that disappears
+ * leaves nothing to clean up.
  */
 export class FileExchange {
   readonly #peer: Telepathine
   readonly #dispatcher: Dispatcher
   readonly #settings: FileSettings
-  /** The files being sent, keyed by offer ID. Bounded by {@link maxConcurrentSends}. */
+  /** The files being sent, keyed by the ID in their `FileOffer`. Bounded by {@link maxConcurrentSends}. */
   readonly #offeredFiles = new Map<string, OfferedFile>()
   readonly #sendQueue = new AdmissionQueue<() => void>(maxConcurrentSends, maxPendingFiles)
   readonly #pendingBroadcasts = new Set<Promise<unknown>>()

@@ -8,9 +8,8 @@ import { TelepathineError } from '../common/errors.js'
 const chunkBytes = 64 * 1024
 
 /**
- * A file that is being offered to subscribers. Each receiver reads it from disk at a different time, so a checksum
- * prevents a rewritten file from arriving half old and half new. Appending to the file, or replacing it by renaming, is
- * safe.
+ * A file that subscribers can download. Each receiver reads it from disk at a different time, so a checksum prevents a
+ * rewritten file from arriving half old and half new. Appending to the file, or replacing it by renaming, is safe.
  */
 export class OfferedFile {
   readonly bytes: number

@@ -36,8 +36,8 @@ export interface SocketLimits {
    */
   readonly idleTimeoutMs: number
   /**
-   * The delay before reconnecting to a peer that was passed to `Transport.keep`. It doubles with each failure, up to
-   * `maxRetryDelayMs`.
+   * The initial delay before reconnecting to a peer, such as one that was passed to `Transport.keep`. It doubles with
+   * each failure, up to `maxRetryDelayMs`. A stable connection that closes is reopened without a delay.
    */
   readonly minRetryDelayMs: number
   readonly maxRetryDelayMs: number

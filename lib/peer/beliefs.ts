@@ -171,7 +171,7 @@ export class Beliefs {
 
   /**
    * Adopts the values of a peer that is back after a long disconnection. Warns if it was away for longer than deletions
-   * are remembered, because it may bring deleted keys back.
+   * are remembered, because it might bring deleted keys back.
    */
   onPeerReturned(peer: string, apartMs: number): void {
     if (this.#topics.isEmpty) return

@@ -2,9 +2,10 @@ import type { BorrowedBytes } from '../common/pure/borrowed.js'
 import { writeTimestamp, readTimestamp } from '../gossip/tables/record.js'
 
 /**
- * Every value starts with a timestamp (its stamp) from a hybrid logical clock, which follows the wall clock but always
- * exceeds every stamp that the writer has seen. Comparing two encoded values byte by byte therefore shows which is
- * newer. All peers compare in the same way, so they converge on one value (see `believe`).
+ * Every value starts with a timestamp (its stamp) from a hybrid logical clock. That clock follows the wall clock, but
+ * stays ahead of the stamps that the writer has seen, except those that are 24 hours or more in the future. Comparing
+ * two encoded values byte by byte therefore shows which is newer. All peers compare in the same way, so they converge
+ * on one value (see `believe`).
  */
 
 /** Size of a timestamp in bytes. It is a 53-bit big-endian integer. */
@@ -42,15 +43,14 @@ export class HybridLogicalClock {
    */
   #skewCheckedUntil = 0
 
-  /** @param wall returns the Unix time in milliseconds, which may jump */
+  /** @param wall returns the Unix time in milliseconds, which can jump */
   constructor(wall: () => number) {
     this.#wallClock = wall
   }
 
   /**
-   * Writes a new timestamp at the start of `bytes`. The timestamp is later than all those written or seen so far. It is
-   * also later than `known`, which is the timestamp of the value being replaced, but `known` never advances the clock
-   * itself.
+   * Writes a new timestamp at the start of `bytes`. The timestamp is later than the clock's previous one, and later
+   * than `known`, which is the timestamp of the value being replaced. `known` never advances the clock itself.
    */
   write(bytes: BorrowedBytes, known = 0): void {
     writeTimestamp(bytes, Math.max(this.#nextTimestamp(), known + 1))
@@ -78,7 +78,7 @@ export class HybridLogicalClock {
     return (this.#lastTimestamp = Math.max(this.#lastTimestamp + 1, wall))
   }
 
-  /** Advances the clock to the timestamp of a value from another peer. */
+  /** Advances the clock to the timestamp of a value from another peer, unless it exceeds the maximum clock skew. */
   observe(bytes: Uint8Array): void {
     const stamp = (writeTimeMs(bytes) ?? 0) * ticksPerMs
     if (stamp <= this.#lastTimestamp) return

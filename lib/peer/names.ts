@@ -20,7 +20,7 @@ export function systemKey(name: string): string {
   return systemPrefix + name
 }
 
-/** Whether a stored key or service name is internal to one of the library's layers, rather than the user's. */
+/** Whether a service name is internal to one of the library's layers, rather than the user's. */
 export function isSystemName(name: string): boolean {
   return name.startsWith(systemPrefix)
 }

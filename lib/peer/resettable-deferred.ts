@@ -52,7 +52,7 @@ interface NamedPeer {
   readonly name: string
 }
 
-/** Peers that haven't been started, with the methods that may be waiting for them to start. */
+/** Peers that haven't been started, with the methods that might be waiting for them to start. */
 const unstartedPeers = new Map<NamedPeer, Map<string, () => boolean>>()
 
 /**

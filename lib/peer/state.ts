@@ -11,7 +11,7 @@ import { decodeValue } from '../common/codec/values.js'
 export interface DecodedEntry {
   /** Undefined if the value exceeds the requested size limit or can't be decoded. */
   readonly value: unknown
-  /** The encoded size of the value, in bytes. */
+  /** The encoded size of the value, including its timestamp, in bytes. */
   readonly bytes: number
   readonly version: number
   /** The expiry as Unix time in milliseconds, or undefined if there is none. */
@@ -78,7 +78,7 @@ export class ClusterState {
   }
 
   /**
-   * Iterates over a peer's keys, for a caller that may pause between them. A key that exists throughout is yielded
+   * Iterates over a peer's keys, for a caller that can pause between them. A key that exists throughout is yielded
    * exactly once, and no key is yielded twice. Skipped entries yield undefined, so that the caller can limit its work.
    */
   *walkKeys(peer: string): Iterable<string | undefined> {

@@ -3,9 +3,9 @@ import type { Notice } from '../gossip/effects.js'
 import type { PeerPort } from '../peer/port.js'
 
 /**
- * The internal gossip events (notices) after which this peer may have missed a published message. The `missed` notice
+ * The internal gossip events (notices) after which this peer might have missed a published message. The `missed` notice
  * alone isn't enough, because it relies on the sender's log, which is lost in a restart or crash. Also, a peer that is
- * declared dead may keep publishing behind a partition and never return.
+ * declared dead can keep publishing behind a partition and never return.
  */
 const gapNoticeKinds = new Set<Notice['kind']>([
   'missed',
@@ -17,7 +17,7 @@ const gapNoticeKinds = new Set<Notice['kind']>([
   'peer:forgotten',
 ])
 
-/** Calls `onGap` when the peer may have missed events, at most once per event loop iteration. */
+/** Calls `onGap` when the peer might have missed events, at most once per event loop iteration. */
 export function watchGaps(port: PeerPort, onGap: () => void): void {
   // Start muted, because `observe` first replays the peers that are already known, which doesn't indicate a gap.
   let isMuted = true

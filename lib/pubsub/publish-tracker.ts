@@ -40,8 +40,8 @@ export class PublishTracker {
   }
 
   /**
-   * Resolves when all events published so far have been sent. The optional `step` callback runs first, at the end of
-   * this event loop iteration.
+   * Resolves when all events published so far have been sent, or after `publishTimeoutMs` with a warning. The optional
+   * `step` callback runs first, at the end of this event loop iteration.
    */
   add(step?: () => void): Promise<void> {
     const { clock, hasJoined } = this.#port

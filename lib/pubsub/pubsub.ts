@@ -30,7 +30,7 @@ export interface PubSub {
    */
   publish(channel: string, message?: unknown): Promise<void>
   /**
-   * Calls `listener` when this process may have missed messages, for example so that you can clear a cache. The
+   * Calls `listener` when this process might have missed messages, for example so that you can clear a cache. The
    * notification can be delayed, and false positives are possible.
    *
    * @returns A function that removes the listener.

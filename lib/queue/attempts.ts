@@ -58,8 +58,8 @@ export function computeAttempt(deliveries: number, uncountedRequeues: number, la
 }
 
 /**
- * Returns the delay after a failed attempt. It doubles with each attempt, and `jitter` (0 to 1) scales it to between
- * 50% and 100%.
+ * Returns the delay after a failed attempt. It doubles with each attempt up to `maxBackoffMs`, and `jitter` (0 to 1)
+ * scales it to between 50% and 100%.
  */
 export function computeBackoffMs(attempt: number, backoffMs: number, jitter: number): number {
   const doubledMs = Math.min(backoffMs * 2 ** (attempt - firstAttempt), maxBackoffMs)

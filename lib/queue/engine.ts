@@ -3,8 +3,10 @@
  * `lib/work/jobs/durable.ts` decides who may run a job and what its outcome is. `attempts.ts` defines how all engines
  * count attempts.
  *
- * A job is in one state at a time: waiting (possibly delayed), held by one consumer, or a dead letter. When it is
- * finished, cancelled or discarded, the engine replaces it with a final outcome. A final outcome MUST NOT be replaced.
+ * A job is in one state at a time: waiting (possibly delayed), *held* (claimed by one consumer), or a dead letter. An
+ * *outcome* is a job's result or error. When a job is finished, cancelled or discarded, the engine replaces it with a
+ * *final* outcome, which MUST NOT be replaced. A dead letter's outcome isn't final, because the job can still be
+ * retried.
  */
 import type { Random } from '../common/pure/random.js'
 
@@ -105,8 +107,8 @@ export interface Delivery {
   /** The attempt number that applies if this delivery runs the job; see `attempts.ts`. */
   readonly attempt: number
   /**
-   * Whether an earlier consumer may still be running this job. That happens when the engine has lost contact with that
-   * consumer, and can't distinguish a dead process from a broken connection. Always false for engines that can
+   * Whether an earlier consumer might still be running this job. That happens when the engine has lost contact with
+   * that consumer, and can't distinguish a dead process from a broken connection. Always false for engines that can
    * distinguish them.
    */
   readonly isPossibleRedelivery: boolean
@@ -159,7 +161,7 @@ export interface PageOptions {
   /** Whether to list the newest jobs first. Supported only for dead letters. */
   readonly isNewestFirst?: boolean
   /**
-   * Whether to limit the work per page. If set, the engine may return a short or even empty page once it has skipped
+   * Whether to limit the work per page. If set, the engine can return a short or even empty page once it has skipped
    * many jobs with other names.
    */
   readonly isBounded?: boolean
@@ -184,8 +186,8 @@ export interface QueueDepth {
 export type CountedState = Exclude<keyof QueueDepth, 'service'>
 
 /**
- * Job counts for one job name. The engine reads a bounded number of rows to compute them, regardless of the size of the
- * queue.
+ * Job counts for one job name. The engine limits how many jobs it reads to compute them, however many the queue
+ * contains.
  */
 export interface JobCounts extends QueueDepth {
   /** The states whose counts are lower bounds, because counting stopped early. */
@@ -197,7 +199,7 @@ export interface JobCounts extends QueueDepth {
   readonly heads?: readonly (number | Uint8Array)[]
 }
 
-/** Called when a job may have an outcome. The outcome is passed if the engine already has it. */
+/** Called when a job might have an outcome. The outcome is passed if the engine already has it. */
 export type OutcomeListener = (outcome?: Uint8Array) => void
 
 export type CancelListener = (delivery: Pick<Delivery, 'id' | 'token'>) => void
@@ -356,9 +358,9 @@ export interface ItemChange {
   /** The revision that the key must have, with 0 for no value. Undefined accepts any revision. */
   readonly revision?: number
   /**
-   * Prevents starvation under contention. Once a write has had repeated revision conflicts, this is set to the Unix
-   * time of its first attempt. After another conflict, the engine MAY reserve the key for this write's next attempt,
-   * ahead of all writes that started later.
+   * Prevents starvation under contention. If a write has had a revision conflict and has been trying for at least 50
+   * ms, this is set to the Unix time of its first attempt. After another conflict, the engine MAY reserve the key for
+   * this write's next attempt, ahead of all writes that started later.
    */
   readonly claim?: number | undefined
 }
@@ -436,10 +438,12 @@ export interface EngineControl {
    */
   refund(delivery: Delivery): Promise<void>
   /**
-   * Checks the dependencies of a held job, and stores their final outcomes with the job. If the result is `waits`, the
-   * delivery ends and the job goes back to waiting.
+   * Checks whether the dependencies of a job that this process has claimed have succeeded. The results of finished
+   * dependencies are recorded with the job. If this resolves to `waits`, the job has gone back to the queue, and this
+   * process must not run it.
    *
-   * @param after the job's dependencies, which the engine doesn't know if an earlier release stored the job
+   * @param after the job's dependencies. They are passed in because the engine has no record of them for a job that an
+   *   earlier release stored.
    */
   readiness(delivery: Delivery, after: JobDependencies): Promise<DependencyReadiness>
 }
@@ -462,7 +466,8 @@ export interface EngineDeduping {
 /** Lists jobs by state. */
 export interface EngineLists {
   /**
-   * Resolves to a page of the jobs with a given job name and state, in the order in which they are due.
+   * Resolves to a page of the jobs with a given job name and state, ordered by priority and then age if they are
+   * waiting, by due time if they are delayed, and by age if they are dead letters.
    *
    * @param from the `next` cursor from the previous page, which consists of numbers separated by hyphens
    */
@@ -519,16 +524,16 @@ export interface EnginePeerRegistry {
  * changes the next time it polls.
  */
 export interface QueueNotice {
-  /** The job names that may have runnable jobs. */
+  /** The job names that might have runnable jobs. */
   readonly services: readonly string[]
   /** The tokens of jobs that have a new outcome. */
   readonly tokens: readonly string[]
-  /** The names of locks that may have become free. */
+  /** The names of locks that might have become free. */
   readonly locks: readonly string[]
   /** Whether a held job was cancelled. */
   readonly hasCancelled: boolean
   /**
-   * Whether a user's database transaction in this process may have added jobs. This field is not sent to other peers.
+   * Whether a user's database transaction in this process might have added jobs. This field is not sent to other peers.
    */
   readonly hasStaged?: boolean
   /**
@@ -565,9 +570,10 @@ export interface DatabaseClient {
 export interface EngineTransactions {
   /**
    * Stores a job and its blob if and only if the client's transaction commits. This takes a single SQL statement, which
-   * is sent before the method returns. The statement blocks only writes with the same `dedupe` ID.
+   * is sent before the method returns, unless the blob is so large that it needs one statement per chunk. The write
+   * blocks only writes with the same `dedupe` ID.
    *
-   * In the result, `unknown` lists the dependencies that may not be visible to this transaction. For a
+   * In the result, `unknown` lists the dependencies that might not be visible to this transaction. For a
    * {@link DedupedJob}, `token` is the same as the result of {@link EngineDeduping.add}.
    */
   add(
@@ -610,7 +616,7 @@ export interface Engine extends Capabilities {
    * be cloned between threads.
    */
   readonly setup?: unknown
-  /** In a simulation, the random source for tokens, so that a seed reproduces the run. */
+  /** In a simulation, the random source for tokens, so that the same random seed reproduces the run. */
   readonly random?: Random | undefined
   /**
    * Records the name of the peer on whose behalf this engine holds jobs. Called before the first
@@ -673,7 +679,10 @@ export interface Engine extends Capabilities {
    * jobs.
    */
   consumerCount?(service: string): Promise<number>
-  /** Stores a large value. If `expires` is true, it is kept only as long as an outcome. */
+  /**
+   * Stores a large value. If `expires` is true, the value is removed after the retention period for job outcomes
+   * (`keepMs`).
+   */
   putBlob(id: string, bytes: Uint8Array, expires: boolean): Promise<void>
   blob(id: string): Promise<Uint8Array | undefined>
   dropBlob(id: string): Promise<void>

@@ -4,7 +4,7 @@
  */
 export const catchUpMs = 50
 /**
- * How far ahead a process may reserve a rate-limited job's start time. A stored start time beyond this must have come
+ * How far ahead a process can reserve a rate-limited job's start time. A stored start time beyond this must have come
  * from an incorrect clock.
  */
 export const maxReserveAheadMs = 1_000
@@ -22,7 +22,7 @@ export class RateLimiter {
   /** The most recent job start time that this process stored. */
   #ownLastStart: { lastStart: number; readonly intervalMs: number } | undefined
 
-  /** Returns when the next job may start. */
+  /** Returns when the next job can start. */
   nextStartAt(lastStart: number, perSecond: number, now: number): number {
     if (this.#skewedLastStart?.lastStart !== lastStart) {
       this.#skewedLastStart = lastStart > now + maxReserveAheadMs ? { lastStart, seenAt: now } : undefined
@@ -31,7 +31,7 @@ export class RateLimiter {
     return (this.#skewedLastStart?.seenAt ?? lastStart) + 1_000 / perSecond
   }
 
-  /** Returns how many jobs may start now, up to `wanted`. */
+  /** Returns how many jobs can start now, up to `wanted`. */
   availablePermits(lastStart: number, perSecond: number, now: number, wanted: number): number {
     const first = this.#effectiveStart(lastStart, perSecond, now)
     return first > now ? 0 : Math.min(wanted, Math.floor(((now - first) * perSecond) / 1_000) + 1)
@@ -60,8 +60,8 @@ export class RateLimiter {
   }
 
   /**
-   * Returns the start time to record for the next job. Unused permits don't accumulate, so an idle period isn't
-   * followed by a burst.
+   * Returns the start time to record for the next job. Unused permits accumulate for at most `catchUpMs`, so an idle
+   * period isn't followed by a burst.
    */
   #effectiveStart(lastStart: number, perSecond: number, now: number): number {
     const nextStartAt = this.nextStartAt(lastStart, perSecond, now)

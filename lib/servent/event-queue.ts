@@ -20,7 +20,7 @@ export interface EventQueueDeps {
   readonly stalls: StallDetector
   /** Sends events, and resolves when the peer has passed them to its listeners. */
   send(batch: readonly Uint8Array[]): Promise<unknown>
-  /** Reports events that may not have arrived. */
+  /** Reports events that might not have arrived. */
   onEventsLost(error: unknown, events: readonly Uint8Array[]): void
 }
 
@@ -55,7 +55,7 @@ export class EventQueue {
 
   /**
    * Records that the receiving peer is gone. No more batches are sent, so that they can't reach a new servent at the
-   * same address. The batch in flight may still be acknowledged.
+   * same address. The batch in flight can still be acknowledged.
    */
   markPeerGone(): void {
     this.#isPeerGone = true

@@ -22,7 +22,7 @@ import { getDispatcherInternals } from '../work/dispatcher.js'
 
 const log = createDebug('telepathine:servent')
 
-/** Every servent offers a service named `serviceName`, and publishes its ID in the per-peer key `idKey`. */
+/** Every servent serves a service named `serviceName`, and publishes its ID in the per-peer key `idKey`. */
 const serviceName = 'servent'
 const idKey = 'servent:id'
 /** The concurrency limit for the servent's service. It is effectively unlimited, so that only the byte limits apply. */
@@ -42,7 +42,7 @@ export interface MeshHandlers {
   runWorker(name: unknown, params: unknown): Promise<readonly unknown[]>
   /** Handles a method invocation, and resolves to the response. */
   onInvocation(peer: Peer | undefined, request: readonly unknown[]): Promise<unknown>
-  /** Called when events sent to a peer may have been lost. */
+  /** Called when events sent to a peer might have been lost. */
   onEventsLost(peer: Peer, error: UndeliveredError): void
   /** Called when the underlying peer is stopping or has stopped. Resolves when the servent has closed. */
   onStop(): Promise<void> | undefined
@@ -155,7 +155,9 @@ export class ServentMesh {
     return isNew || isBack
   }
 
-  /** Ignores a peer until it restarts or its address is passed to `join` again. */
+  /**
+   * Ignores a peer until it publishes a different servent ID, is forgotten, or has its address passed to `join` again.
+   */
   remove(peer: Peer): void {
     if (this.#peers.get(peer.name) !== peer) return
     this.#removedPeerIds.set(peer.name, peer.id)

@@ -41,7 +41,7 @@ export interface PeerDeps {
  *   even after `end`. If there is no listener, the local servent emits the error instead.
  */
 export class Peer extends EventEmitter {
-  /** The remote servent's {@link Servent.id}, which changes each time it starts. */
+  /** The remote servent's {@link Servent.id}, which is different for each `Servent` instance. */
   readonly id: string
   /** The remote servent's name in the cluster, such as `127.0.0.1:8888`. */
   readonly name: string

@@ -129,8 +129,8 @@ export class Servent extends EventEmitter {
 
   /**
    * Connects to another servent, and then directly to every servent that it knows. As long as this servent is
-   * listening, it retries until the other responds. If you don't call `listen` in the same event loop iteration, the
-   * servent listens on a free port.
+   * listening, it retries until the other responds. Unless you have already called `listen`, or call it synchronously
+   * after this method, the servent listens on a free port.
    *
    * @param host The other servent's host. Default: `127.0.0.1`.
    * @throws A `TelepathineError` with code `ERR_ADDRESS`.

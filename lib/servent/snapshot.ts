@@ -1,7 +1,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { decodeValue, encodeValue } from '../common/codec/values.js'
 
-/** Maximum size of a value to copy, which is the most that a call can carry. */
+/** Maximum size of a value to copy, in bytes. This is the default size limit for a call's payload. */
 const maxSnapshotBytes = 64 << 20
 
 /**

@@ -21,7 +21,7 @@ export interface ServentAddress {
   readonly port: number
 }
 
-/** An error that lists events that may not have reached a peer. They aren't resent. */
+/** An error that lists events that might not have reached a peer. They aren't resent. */
 export interface UndeliveredError extends Error {
   /** Why delivery failed: `ERR_OVERLOAD`, `ERR_PEER_LOST`, `ERR_TIMEOUT` or another call error code. */
   readonly code: string

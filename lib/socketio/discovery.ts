@@ -35,7 +35,7 @@ interface ServerSearch {
   /** Live peers that will receive the request, but haven't yet sent the list of their Socket.IO servers. */
   readonly peers: Set<RemotePeer>
   /**
-   * When the request was sent. Only set while the local peer is joining, because it may then discover more peers that
+   * When the request was sent. Only set while the local peer is joining, because it might then discover more peers that
    * receive the request.
    */
   at: number | undefined
@@ -58,8 +58,8 @@ export class ServerDiscovery {
   }
 
   /**
-   * Whether messages must be buffered because more peers may be discovered. Also true while this peer is stopped, since
-   * it may restart.
+   * Whether messages must be buffered because more peers might be discovered. Also true while this peer is stopped,
+   * since it can restart.
    */
   get isJoining(): boolean {
     return !this.#port.isRunning || !this.#port.hasJoined

@@ -34,9 +34,9 @@ export interface FrameHeader {
   readonly sender: number
   /** The receiving peer's incarnation, or 0 if it isn't known yet. */
   readonly receiver: number
-  /** The sequence number of the last part received in order from the other peer, or 0 if there is none yet. */
+  /** The sequence number of the last message part received in order from the other peer, or 0 if there is none yet. */
   readonly acknowledged: number
-  /** The sequence number of the first part in this frame. */
+  /** The sequence number of the first message part in this frame. */
   readonly first: number
 }
 
@@ -86,14 +86,14 @@ export function splitIntoParts(message: Uint8Array, kind?: 'start'): Buffer[] {
   return parts
 }
 
-/** Whether a frame's first part starts a new stream. */
+/** Whether the first message part in a frame starts a new stream. */
 export function startsStream(frame: Buffer): boolean {
   return (
     frame.length >= frameHeaderBytes + partHeaderBytes && (frame.readUInt32BE(frameHeaderBytes) & streamStartBit) !== 0
   )
 }
 
-/** Calls `onPart` for each part in a frame. Returns false if it reaches a malformed part. */
+/** Calls `onPart` for each message part in a frame. Returns false if it reaches a malformed part. */
 export function readParts(frame: Buffer, onPart: (bytes: Buffer, isLast: boolean, isStart: boolean) => void): boolean {
   let at = frameHeaderBytes
   while (at < frame.length) {

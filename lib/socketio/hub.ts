@@ -18,7 +18,7 @@ const advertisementName = 'io'
 const failedPeerRetentionMs = 30_000
 /** How long a closing server waits for the others to acknowledge its packets. */
 const closeTimeoutMs = 10_000
-/** For this long after another peer joins, it may have Socket.IO servers that this peer doesn't know about yet. */
+/** For this long after another peer joins, it might have Socket.IO servers that this peer doesn't know about yet. */
 const recentJoinWindowMs = 1_000
 const ackDelayMs = 50
 const maintenanceIntervalMs = 1_000
@@ -76,7 +76,7 @@ export class AdapterHub implements PeerObserver {
   readonly #groupsActiveAtShutdown = new Set<string>()
   /**
    * The first sequence number to use for a newly added remote peer. It never decreases, because a peer that was removed
-   * and added again may still remember the old numbers.
+   * and added again might still remember the old numbers.
    */
   #initialSequence = 1
   #startedAt = -Infinity
@@ -127,7 +127,7 @@ export class AdapterHub implements PeerObserver {
     return this.#startedAt
   }
 
-  /** Whether a live peer joined so recently that its servers may still be unknown. */
+  /** Whether a live peer joined so recently that its servers might still be unknown. */
   get hasRecentJoiner(): boolean {
     const { name, at } = this.#lastJoiner
     const { isRunning, state } = this.#port
@@ -207,7 +207,7 @@ export class AdapterHub implements PeerObserver {
       : !this.hasReceivers(server)
   }
 
-  /** Whether any other server may receive a message from `server`, including servers that are yet to be discovered. */
+  /** Whether any other server can receive a message from `server`, including servers that are yet to be discovered. */
   hasReceivers(server: LocalServer): boolean {
     const { cluster, local } = this.#groups.get(server.group) ?? createServerGroup(server.group)
     for (const peer of this.#remotePeers.values()) if (peer.isInCluster(cluster)) return true
@@ -216,7 +216,7 @@ export class AdapterHub implements PeerObserver {
 
   /**
    * Sends a message to all other servers in the group, including those that recently failed or haven't been discovered
-   * yet. The sender may already be closed.
+   * yet. This works even if `server` is already closed.
    *
    * @param isVolatile whether to skip peers that can't accept the message immediately
    * @param isOptional whether the message is addressed only to the sender's own clients, so that losing it is harmless

@@ -1,16 +1,19 @@
 import { readParts } from './frame.js'
 
 /**
- * For the message size limit, each part except the last is treated as having at least this many bytes, so that many
- * tiny parts can't exhaust memory. Well-behaved peers send larger parts.
+ * For the message size limit, each part of a message except the last is treated as having at least this many bytes, so
+ * that many tiny parts can't exhaust memory. Well-behaved peers send larger parts.
  */
 const minCountedPartBytes = 32 * 1024
 
-/** Reassembles messages from the parts sent by one remote peer. Each message is delivered once, in order. */
+/**
+ * Reassembles the messages from one remote peer, which arrive split into numbered parts. Each message is delivered
+ * once, in order.
+ */
 export class MessageAssembler {
   readonly #maxBytes: number
   readonly #deliver: (message: Buffer) => void
-  /** The sequence number of the last part that arrived in order, or 0 before a stream has started. */
+  /** The sequence number of the last message part that arrived in order, or 0 before a stream has started. */
   #lastReceivedSequence = 0
   /** The parts received so far for an incomplete message. */
   #parts: Buffer[] = []
@@ -25,7 +28,7 @@ export class MessageAssembler {
     return this.#lastReceivedSequence
   }
 
-  /** Adds the parts in a frame. Returns false if the frame is malformed or a message is too large. */
+  /** Adds the message parts in a frame. Returns false if the frame is malformed or a message is too large. */
   addFrame(first: number, frame: Buffer): boolean {
     let number = first
     let isTooLarge = false

@@ -24,9 +24,9 @@ export const HubMessageKind = {
 } as const
 
 /**
- * Encodes a message as MessagePack, reserving space at the start for a part header. If MessagePack can't represent a
- * value, the message is first converted to JSON and back, as it would be for a client. This omits functions, for
- * example.
+ * Encodes a message as MessagePack, reserving space at the start for the header that `splitIntoParts` writes. If
+ * MessagePack can't represent a value, the message is first converted to JSON and back, as it would be for a client.
+ * This omits functions, for example.
  *
  * @throws TelepathineError `ERR_VALUE` or `ERR_TOO_LARGE`, or a TypeError for circular values
  */

@@ -6,7 +6,7 @@ import { maxDepth } from '../common/codec/preparation.js'
 /** Maximum nesting depth of arguments encoded as MessagePack. It leaves room for the enclosing message. */
 const maxArgumentDepth = maxDepth - 10
 
-/** A value serialized as JSON, with each binary part replaced by a `{ [marker]: index }` placeholder. */
+/** A value serialized as JSON, with each binary value in it replaced by a `{ [marker]: index }` placeholder. */
 type JSONWithBinaries = readonly [text: string, marker: string, binaries: readonly unknown[]]
 
 /** The wire format of an event's arguments and flags, as sent to another server. */
@@ -21,9 +21,9 @@ export interface Payload {
 
 /**
  * Normalizes an event's arguments to what Socket.IO's parser would serialize, so that clients on all servers receive
- * the same values. Unchanged parts of `data` aren't copied.
+ * the same values. Values in `data` that need no change aren't copied.
  *
- * @param isJSON whether the server uses the default parser. Other parsers may support BigInt, Map, Set and Error.
+ * @param isJSON whether the server uses the default parser. Other parsers might support BigInt, Map, Set and Error.
  * @throws TypeError for a circular value, or for a BigInt with the default parser
  */
 export function toPayload(data: readonly unknown[], flags: BroadcastFlags, isJSON: boolean): Payload {

@@ -26,7 +26,7 @@ const finalFlushBacklogBytes = defaultLimits.maxLinkBytes - (2 << 20)
 /**
  * Determines how shutdown treats an unacknowledged message:
  *
- * - `packet`: Shutdown waits for the message, and warns if it may have been lost.
+ * - `packet`: Shutdown waits for the message, and warns if it might have been lost.
  * - `optional`: Shutdown waits but doesn't warn, because losing the message doesn't make any client miss a packet.
  * - `control`: Shutdown neither waits nor warns. These messages update the server list.
  */
@@ -60,15 +60,15 @@ export class RemotePeer {
   #assembler: MessageAssembler
   /** Whether outgoing messages are being accepted and buffered. */
   #isStreamOpen = false
-  /** Whether the peer has acknowledged any parts since the current stream to it started. */
+  /** Whether the peer has acknowledged any data since the current stream to it started. */
   #isStreamAcked = false
-  /** Whether any received parts haven't been acknowledged yet. */
+  /** Whether any received data hasn't been acknowledged yet. */
   #needsAck = false
   /** Whether the connection's backlog is too large to write more. */
   #isCongested = false
   /**
-   * The sequence number of the oldest unacknowledged part at the last `resendIfOverdue` call. The part is overdue if it
-   * is still the oldest at the next call.
+   * The sequence number of the oldest unacknowledged message part at the last `resendIfOverdue` call. That part is
+   * overdue if it is still the oldest at the next call.
    */
   #oldestUnackedSequence = 0
   /**
@@ -80,7 +80,7 @@ export class RemotePeer {
 
   /**
    * @param firstSequence the sequence number of the first outgoing message part. It must be higher than any that the
-   *   remote peer may have received before.
+   *   remote peer might have received before.
    */
   constructor(name: string, port: PeerPort, firstSequence: number, deliver: (message: Buffer) => void) {
     this.name = name
@@ -90,7 +90,7 @@ export class RemotePeer {
     this.#assembler = new MessageAssembler(maxMessageBytes, deliver)
   }
 
-  /** The sequence number of the next part for this peer. */
+  /** The sequence number of the next message part for this peer. */
   get nextSequence(): number {
     return this.#outbox.end
   }
@@ -151,21 +151,21 @@ export class RemotePeer {
     return true
   }
 
-  /** Sends as many buffered parts as the connection can accept. */
+  /** Sends as much buffered data as the connection can accept. */
   flush(): void {
     this.#writeBufferedParts(highWaterBytes)
   }
 
   /**
-   * Sends the buffered parts before shutdown, ignoring the usual backpressure limit. Returns false if packets may not
-   * be delivered.
+   * Sends the buffered messages before shutdown, using a higher backpressure limit than usual. Returns false if
+   * Socket.IO packets might be lost.
    */
   flushFinal(): boolean {
     this.#isCongested = false
     this.#writeBufferedParts(finalFlushBacklogBytes)
     this.sendAck()
     // Assume that the packets will be delivered only if the backlog is small. Once the local peer has stopped, its
-    // connections get just one second to flush, and delivery isn't confirmed.
+    // connections get at most one second to flush, and delivery isn't confirmed.
     return !this.hasUnackedPackets || (this.isAlive && this.#port.backlog(this.name) <= highWaterBytes)
   }
 
@@ -187,13 +187,16 @@ export class RemotePeer {
     this.flush()
   }
 
-  /** Resends all unacknowledged parts, for example after the connection was lost or replaced. */
+  /** Resends all unacknowledged data, for example after the connection was lost or replaced. */
   resend(): void {
     this.#outbox.rewind()
     this.handleDrain()
   }
 
-  /** Resends parts that should have been acknowledged by now. Returns whether any parts are unacknowledged. */
+  /**
+   * Resends data that should have been acknowledged by now, unless the connection still has a backlog. Returns whether
+   * any data is unacknowledged.
+   */
   resendIfOverdue(): boolean {
     const { first, isEmpty } = this.#outbox
     const isOverdue = !isEmpty && this.#oldestUnackedSequence === first
@@ -211,7 +214,7 @@ export class RemotePeer {
   }
 
   /**
-   * Handles the acknowledgment in a frame's header. Call this before processing the frame's parts.
+   * Handles the acknowledgment in a frame's header. Call this before processing the messages in the frame.
    *
    * Closes the outgoing stream if the remote peer has lost its state for this peer. That shows as a frame that both
    * starts a new stream and acknowledges nothing. Both signs are required, because a late frame from a replaced
@@ -227,13 +230,13 @@ export class RemotePeer {
     }
   }
 
-  /** Processes the parts in a frame. Returns false if the frame is malformed. */
+  /** Processes the message data in a frame. Returns false if the frame is malformed or a message is too large. */
   receive(header: FrameHeader, frame: Buffer): boolean {
     this.#needsAck ||= frame.length > frameHeaderBytes
     return this.#assembler.addFrame(header.first, frame)
   }
 
-  /** Acknowledges the received parts, unless an outgoing frame already has. */
+  /** Acknowledges the received data, unless an outgoing frame has already done so. */
   sendAck(): void {
     if (this.#needsAck && this.isAlive) this.#sendFrame(0, [])
   }

@@ -47,7 +47,7 @@ interface PendingRequest {
   readonly missing: Set<string>
   readonly responses: AdapterResponse[]
   readonly cancelTimeout: () => void
-  /** Stops waiting for undiscovered servers. Only set while more servers may still be discovered. */
+  /** Stops waiting for undiscovered servers. Only set while more servers might still be discovered. */
   cancelSearch: (() => void) | undefined
   isSettled: boolean
   /** The number of clients on other servers that were sent the broadcast, but haven't acknowledged it yet. */

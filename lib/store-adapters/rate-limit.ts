@@ -23,7 +23,7 @@ export interface RateLimitStore {
   get(key: string): Promise<RateLimitCount | undefined>
   /** Increments a client's request count. The first request starts the window. */
   increment(key: string): Promise<RateLimitCount>
-  /** Decrements a client's request count. If that fails, it prints a warning and the request may stay counted. */
+  /** Decrements a client's request count. If that fails, it prints a warning and the request might stay counted. */
   decrement(key: string): Promise<void>
   /** Resets a client's request count. */
   resetKey(key: string): Promise<void>
@@ -78,8 +78,8 @@ export function rateLimitStore(store: Store): RateLimitStore {
 
 const maxDateMs = 8.64e15
 /**
- * A request count is stored this much longer than its rate limit window, so that neither a slow request nor clock skew
- * at the database can end the window early.
+ * A request count is stored at least this much longer than its rate limit window, so that neither a slow request nor
+ * clock skew at the database can end the window early.
  */
 const expiryMarginMs = 60_000
 

@@ -16,7 +16,8 @@ export function networkNamespaceId({ isReal }: PeerPort): string {
 
 /**
  * Returns the peer's listener ID, which distinguishes peers that have the same name but listen on different sockets. It
- * is derived from the network namespace, plus the `bind` option if that differs from the host in the peer's name.
+ * is derived from the network namespace, plus the `bind` option if that is a specific address other than the host in
+ * the peer's name.
  */
 export function listenerId(port: PeerPort): string {
   const { bind, name, isReal } = port

@@ -35,11 +35,11 @@ import type {
 import { isStandardSchema } from '../common/standard-schema.js'
 
 /**
- * Validates the options that users pass to a dispatcher, and fills in the defaults. Each function throws a
- * `TelepathineError` with code `ERR_OPTION` for an unknown option or an invalid value.
+ * Validates the options that users pass to a dispatcher, and fills in the defaults. An unknown option or an invalid
+ * value throws a `TelepathineError` with code `ERR_OPTION`.
  */
 
-/** The default timeout for `request` and `gather`. */
+/** The default timeout for non-streaming calls and `waitFor`. It is also the default grace period. */
 export const defaultCallTimeoutMs = 30_000
 
 /** Maximum length of a service name or key, in bytes. */

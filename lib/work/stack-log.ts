@@ -26,7 +26,7 @@ export function logStack(port: PeerPort, kind: 'call' | 'push' | 'job', name: st
   )
     return
   const stack = errors.map(({ head, frames }) => head + frames).join('; caused by ')
-  // Log calls at a lower level, because the caller receives the error, which may be an ordinary response such as "not
+  // Log calls at a lower level, because the caller receives the error, which might be an ordinary response such as "not
   // found".
   const level = kind === 'call' ? 'info' : 'warn'
   port.problems.logPrivate(level, `stack of a failed ${kind} of ${JSON.stringify(name)}: ${stack}`)
@@ -38,7 +38,7 @@ class StackLogLimiter {
   #remainingLines = 0
   #periodEndsAt = -Infinity
 
-  /** Returns whether an error may be logged, and if so, counts it toward the limits. */
+  /** Returns whether the rate limits allow an error to be logged, and if so, counts it toward them. */
   tryAcquire(handler: string, origin: string, now: number): boolean {
     if (now >= this.#periodEndsAt) {
       this.#loggedStacks.clear()

@@ -62,7 +62,10 @@ export class StatsWindow {
     return stats
   }
 
-  /** Returns the upper bound of the quantile's bucket, which is at most 19% above the true quantile. */
+  /**
+   * Returns the upper bound of the quantile's bucket. Within the histogram's range, that is at most 19% above the true
+   * quantile.
+   */
   #quantile(fraction: number): number | undefined {
     let left = Math.ceil(this.#calls * fraction)
     if (left === 0) return undefined

@@ -33,7 +33,7 @@ export function publishRejection(self: string, from: string, service: string, wh
 
 /** The abort reasons of calls that were canceled because their results were no longer needed. */
 const abandonReasons = new WeakSet<Error>()
-/** The maximum number of an error's causes to examine, because they may form a cycle. */
+/** The maximum number of errors to examine in a chain of causes, because the chain can form a cycle. */
 const maxCauses = 8
 
 /**
@@ -67,7 +67,8 @@ function endSpan(span: CallSpan | undefined, error: unknown): void {
 export type RequestTrace = Pick<CallTrace, 'bytes' | 'run' | 'recordAttempt' | 'recordOutcome'>
 
 /**
- * Whether tracing may be enabled for calls or handlers. Check this first to avoid building a trace name unnecessarily.
+ * Whether tracing might be enabled for calls or handlers. Check this first to avoid building a trace name
+ * unnecessarily.
  */
 export function mayTrace(): boolean {
   return calls.hasSubscribers || serveChannel.hasSubscribers || isTracingEnabled()
@@ -256,7 +257,7 @@ const traceFixedBytes = 25
 export const maxTraceStateBytes = maxTraceBytes - traceFixedBytes
 
 const traceparentFormat = /^00-(?!0{32})([\da-f]{32})-(?!0{16})([\da-f]{16})-([\da-f]{2})$/
-/** A trace state may contain only printable ASCII, as in HTTP headers. */
+/** A trace state must contain only printable ASCII, as in HTTP headers. */
 const tracestateFormat = /^[\x20-\x7e]*$/
 
 /** Encodes a trace context. Returns undefined if its `traceparent` is invalid. */

@@ -168,8 +168,7 @@ export interface CallOptions {
   probe?: number | undefined
   /**
    * Whether to wait for capacity instead of failing with `ERR_OVERLOAD` when `maxPending` calls are in flight. The wait
-   * counts toward `timeout`, and at most `maxPending` calls can wait. Applies to requests and single-worker pushes.
-   * Default: `false`.
+   * counts toward `timeout`, and at most `maxPending` calls can wait. Applies to requests and pushes. Default: `false`.
    */
   wait?: boolean | undefined
   /** If `true`, a call made inside a handler doesn't inherit its deadline or cancellation. Default: `false`. */
@@ -195,7 +194,7 @@ export interface ResultError extends Error {
   code?: ErrorCode | (string & {}) | undefined
 }
 
-/** One peer's response to `gather`: either a result or the error that its handler threw. */
+/** One peer's response to `gather`: either a result, or an error from its handler or input validator. */
 export type GatherOutcome<T = unknown, E = ResultError> = Answer<T> | ErrorAnswer<E>
 
 /** A successful response to `gather` from one peer. */
@@ -208,11 +207,11 @@ export interface Answer<T = unknown> {
   readonly error?: undefined
 }
 
-/** A response to `gather` from a peer whose handler threw. */
+/** A response to `gather` from a peer whose handler threw or whose validator rejected the input. */
 export interface ErrorAnswer<E = ResultError> {
   /** The name of the peer that responded. */
   readonly peer: string
-  /** A {@link CallError} with code `ERR_HANDLER`. */
+  /** A {@link CallError} with code `ERR_HANDLER`, or `ERR_VALUE` if the input was invalid. */
   readonly error: E
   /** Always `undefined` in an error response. */
   readonly value?: undefined
@@ -235,7 +234,10 @@ export interface ValueStream<T = unknown> extends AsyncIterableIterator<T>, Asyn
  */
 export interface Gathered<T = unknown, E = ResultError>
   extends AsyncIterableIterator<GatherOutcome<T, E>>, AsyncDisposable {
-  /** Resolves to all responses once the last one arrives. Rejects with `ERR_NO_WORKER` if no peer serves the name. */
+  /**
+   * Resolves to all responses once the last one arrives. Rejects with `ERR_NO_WORKER` if no peer serves the name,
+   * unless you passed `allowEmpty`.
+   */
   result(): Promise<GatherResult<T, E>>
   /** Cancels any calls still in flight. */
   return(): Promise<IteratorResult<GatherOutcome<T, E>>>
@@ -255,7 +257,7 @@ export interface Missing {
 export interface GatherResult<T = unknown, E = ResultError> {
   /** The results, keyed by peer name. */
   readonly results: ReadonlyMap<string, T>
-  /** The errors thrown by handlers, keyed by peer name. */
+  /** The errors from handlers and input validators, keyed by peer name. */
   readonly errors: ReadonlyMap<string, E>
   /** The peers that didn't respond. */
   readonly missing: readonly Missing[]
@@ -474,9 +476,9 @@ export interface JobStatus<E = ResultError> extends Partial<JobInfo<E>> {
   /** The job's token. */
   readonly token: string
   /**
-   * The job's state. Unlike `dead`, `failed` is final: the job was canceled, was discarded or expired. JetStream
-   * reports delayed jobs as `waiting`. RabbitMQ can't distinguish a waiting job from a nonexistent one, and reports
-   * both as `unknown`.
+   * The job's state. Unlike `dead`, `failed` is final: the job was canceled, was discarded or expired, or its outcome
+   * couldn't be stored or read. JetStream reports delayed jobs as `waiting`. RabbitMQ can't distinguish a waiting job
+   * from a nonexistent one, and reports both as `unknown`.
    */
   readonly state: 'waiting' | 'delayed' | 'running' | 'dead' | 'done' | 'failed' | 'unknown'
   /** The job name passed to `enqueue`. */
@@ -506,7 +508,7 @@ export interface FinishedPage<E = ResultError> {
   readonly jobs: readonly JobStatus<E>[]
   /** The cursor to pass as {@link FinishedOptions.from} for the next page, or `undefined` on the last page. */
   readonly next: string | undefined
-  /** The number of recent outcomes that were searched, across all job names. Always 10,000. */
+  /** The maximum number of recent outcomes that are searched, across all job names. Always 10,000. */
   readonly among: number
 }
 
@@ -551,7 +553,10 @@ export interface JobsOptions {
 
 /** A page of jobs. */
 export interface JobsPage<E = ResultError> {
-  /** The jobs on this page, ordered by due time. Running jobs are ordered by token. */
+  /**
+   * The jobs on this page. Waiting and delayed jobs are listed in the order in which they will start, dead letters
+   * according to the `order` option, and running jobs by token.
+   */
   readonly jobs: readonly JobInfo<E>[]
   /** The cursor to pass as {@link JobsOptions.from} for the next page, or `undefined` on the last page. */
   readonly next: string | undefined
@@ -643,7 +648,7 @@ export interface WorkStats {
   readonly pending: number
   /** The number of this dispatcher's outgoing calls that are waiting for capacity. See the `wait` option. */
   readonly waiting: number
-  /** The number of calls and jobs currently running or queued on this peer. */
+  /** The number of calls currently running or queued on this peer, plus the number of running jobs. */
   readonly inflight: number
   /** The total size of the inputs that this peer has queued or is still receiving, in bytes. */
   readonly heldBytes: number

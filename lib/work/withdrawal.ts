@@ -52,7 +52,7 @@ export class ServiceWithdrawal implements PendingShutdown {
       router.server.finishCalls(service, Infinity),
     ])
     cancel()
-    // Flush the responses, because the application may exit as soon as the withdrawal resolves.
+    // Flush the responses, because the application might exit as soon as the withdrawal resolves.
     const sent = awaitsResponses ? router.flushResponses(callers) : undefined
     const { clock } = router.port
     if (sent !== undefined && !hasFakeTimers(clock)) await awaited(clock, grace.wait([sent]))

@@ -7,8 +7,8 @@ import { bytesEqual } from './convergence.js'
 type KeyNotice = Extract<Notice, { kind: 'set' | 'delete' | 'expired' }>
 
 /**
- * Checks that reads are consistent with change events. When the protocol emits an event (a notice) for a key, reading
- * that key must return the reported value, unless a later event in the same batch changes the key again.
+ * Checks that reads are consistent with change events. When the protocol emits an event (an internal notice) for a key,
+ * reading that key must return the reported value, unless a later change has already replaced it.
  */
 export class CallbacksCheck implements Check {
   readonly #context: CheckContext

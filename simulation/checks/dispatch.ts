@@ -1,6 +1,9 @@
 import type { ViolationReporter } from './checker.js'
 
-/** How long after its deadline a call may settle, in addition to any time that the caller was stalled. */
+/**
+ * How late a call is allowed to settle. It is measured from the call's deadline, or from the end of the caller's stall
+ * if that is later.
+ */
 const deadlineToleranceMs = 20
 /** Maximum number of times that an idempotent call may run. */
 const maxAttempts = 3

@@ -34,7 +34,7 @@ export interface IncarnationRecord {
   readonly keys: Map<string, Write[]>
   readonly events: PublishedEvent[]
   writes: number
-  /** Whether the peer calls `believe`, and so may adopt other peers' values. */
+  /** Whether the peer calls `believe`, and so can adopt other peers' values. */
   canAdopt: boolean
 }
 

@@ -183,8 +183,8 @@ class FaultInjector {
   /** Performs all of the run's steps, at random intervals. */
   injectFaults(): void {
     for (; this.steps < this.#maxSteps; this.steps++) {
-      // Each step has its own random generator, so that removing steps or kinds of step doesn't change the remaining
-      // ones.
+      // Each step has its own random generator, so that the random choices in one step don't affect those in later
+      // steps.
       const random = this.#random.fork(String(this.steps))
       this.cluster.world.run(this.#meanIntervalMs * 2 * random.unit())
       const kind = pick(random, this.#weightedKinds)

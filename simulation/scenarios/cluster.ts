@@ -45,7 +45,7 @@ export interface ClusterOptions {
   readonly config?: Partial<GossipConfig>
   /** Whether the checks inspect every peer's view, regardless of cluster size. */
   readonly watchesAll?: boolean
-  /** Another release, which half of the peers run; see {@link mixedReleases}. */
+  /** Another release, which about half of the peers run; see {@link mixedReleases}. */
   readonly beside?: Release | undefined
   readonly onCue?: CueListener | undefined
 }
@@ -59,7 +59,7 @@ export class Cluster {
   readonly peers: BarePeer[] = []
   /** The random generator for the scenario's own choices. */
   readonly random: Random
-  /** Called for every protocol event (notice) from every peer. */
+  /** Called for the protocol events (internal notices) of every peer, except those about the layers' internal keys. */
   onNotice: (observer: SimulatedPeer, notice: Notice) => void = () => {}
   readonly #config: GossipConfig
   readonly #overrides: Partial<GossipConfig>

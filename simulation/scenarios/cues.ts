@@ -14,5 +14,5 @@ export type Action =
 /** Announces a scenario's next action to the animation recorder, together with the cluster that the action affects. */
 export type Cue = Action & { readonly world: World; readonly peers: readonly BarePeer[] }
 
-/** Called before each of a scenario's actions. A listener may read any state, but must not modify it. */
+/** Called before each of a scenario's actions. A listener can read any state, but must not modify it. */
 export type CueListener = (cue: Cue) => void

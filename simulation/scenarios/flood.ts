@@ -9,13 +9,13 @@ const keysPerPeer = 20
 export interface FloodWriter {
   readonly peer: BarePeer
   /**
-   * Whether the peer waits for the `drain` event after `set` returns false. If not, it keeps writing until `set`
-   * throws.
+   * Whether the peer waits for the `drain` event after `set` returns false. If not, it keeps calling `set`, even after
+   * `set` has thrown.
    */
   readonly waitsForDrain: boolean
   /** The time of each accepted update, in virtual milliseconds. */
   readonly setAtMs: number[]
-  /** How many of this peer's updates each other peer has received, by peer index. */
+  /** The sequence number of the latest update that each other peer has received from this peer, by peer index. */
   readonly receivedCounts: number[]
   /** Number of accepted updates for which `set` returned false. */
   slowed: number
@@ -24,7 +24,7 @@ export interface FloodWriter {
   isWaiting: boolean
 }
 
-/** Makes all peers update keys as fast as possible. */
+/** Overloads a cluster by making every peer update its keys repeatedly, on average once every `everyMs`. */
 export class Flood {
   readonly writers: readonly FloodWriter[]
   readonly #cluster: Cluster

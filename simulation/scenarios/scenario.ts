@@ -23,7 +23,8 @@ export interface Settings {
   /** The kinds of step to omit. Used by the chaos and dispatch scenarios. */
   readonly without: readonly string[]
   /**
-   * The package directory of another release, which half of the peers run. Used by the chaos and dispatch scenarios.
+   * The package directory of another release, which about half of the peers run. Used by the chaos and dispatch
+   * scenarios.
    */
   readonly beside: string | undefined
 }

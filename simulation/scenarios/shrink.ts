@@ -27,8 +27,8 @@ const removableKinds = [
 ]
 
 /**
- * Searches for the smallest run that still fails: first with fewer kinds of step, then with fewer steps. The remaining
- * steps stay the same, but the failure can be a different one.
+ * Searches for the smallest run that still fails: first with fewer kinds of step, then with fewer steps. Removing a
+ * kind can also change the remaining steps, so the smaller run might fail for a different reason.
  */
 export async function shrink(
   scenario: Scenario,

@@ -37,7 +37,7 @@ export class CrashRecorder implements Recorder {
   }
 }
 
-/** Follows one crash until all peers have detected it, or the crashed peer restarts. */
+/** Follows one crash until the crashed peer restarts. */
 class RecordedCrash {
   readonly #cue: Cue & { kind: 'crash' }
   readonly #builder: EpisodeBuilder

@@ -4,8 +4,8 @@ import type { Film } from './film.js'
 export const playbackMs = 20_000
 
 /**
- * The extra display time for the caption that has the most events, as a fraction of the time for a caption that has
- * none. The last caption gets the same extra time.
+ * The extra display time for the caption that has the most events, as a fraction of the base time that every caption
+ * gets. The last caption gets the same extra time.
  */
 const busyCaptionExtraFraction = 0.6
 
@@ -65,7 +65,7 @@ export class PlaybackTiming {
   }
 }
 
-/** Returns the distinct times at which the picture changes, in ascending order. */
+/** Returns the distinct times of all state changes, labeled arrows and gauge samples, in ascending order. */
 function getEventTimes({ changes, arrows, gauges }: Film): number[] {
   const times = new Set([
     ...changes.map(({ atMs }) => atMs),

@@ -141,7 +141,7 @@ export class Link {
 
   /**
    * Handles a change in network conditions. A stalled stream that can now continue resumes at its next retransmission.
-   * Because of TCP backoff, that delay grows with the length of the stall.
+   * Because of TCP backoff, that random delay grows with the length of the stall, up to about two seconds.
    */
   onNetworkChange(): void {
     this.#pacer?.onNetworkChange()

@@ -53,7 +53,7 @@ export class MessageFuzzer {
     world.onDelivery = (via, bytes, from) => from === machine || this.#record(via, bytes)
   }
 
-  /** Sends one invalid message to a peer. */
+  /** Sends one invalid message to a peer, unless the randomly chosen mutation doesn't apply to the chosen message. */
   send(peer: string): void {
     const mutation = pick(this.#random, mutations) ?? 'noise'
     const recorded = pick(this.#random, this.#recorded)

@@ -22,7 +22,9 @@ const classByMessageKind: Readonly<Record<number, TrafficClass>> = {
   [Message.news]: 'news',
 }
 
-/** Returns the traffic class of an encoded message. */
+/**
+ * Returns the traffic class of an encoded message. Any kind of message that isn't listed above is counted as `repair`.
+ */
 export function getTrafficClass(message: Uint8Array): TrafficClass {
   return classByMessageKind[message[kindOffset] ?? 0] ?? 'repair'
 }

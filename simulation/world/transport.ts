@@ -109,7 +109,7 @@ export class VirtualTransport implements Transport, LinkOwner {
 
   /**
    * Checks whether a peer's port accepts connections, which it does even if the process is stalled. If there is no
-   * response, retries every second.
+   * response, retries every second until `connectTimeoutMs` has passed.
    */
   async mayRun(name: string): Promise<boolean> {
     const network = this.#network
@@ -126,7 +126,8 @@ export class VirtualTransport implements Transport, LinkOwner {
   }
 
   /**
-   * Reports whether a frame is partly received, which only happens on a throttled link.
+   * Reports whether the path to a peer is blocked, or whether a frame from that peer is partly received. The latter
+   * only happens on a throttled link.
    *
    * @internal
    */

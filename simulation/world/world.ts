@@ -10,8 +10,8 @@ import { Trace } from '../report/trace.js'
 import { getTrafficClass, countMessage, createTrafficCounters, type Count, type TrafficClass } from './traffic.js'
 
 /**
- * Number of simulation events between calls to {@link World.onProgress}. They take from one to several seconds of real
- * time.
+ * Number of simulation events between calls to {@link World.onProgress}. In a busy run, this many events can take
+ * several seconds of real time.
  */
 const stepsPerProgressReport = 10_000
 

@@ -13,8 +13,8 @@ export class CommandGenerator {
   readonly #random: Random
   readonly #slowness: number
   /**
-   * How many more entries and bytes the plan's commands may write. This is limited because each write costs CPU time on
-   * every peer.
+   * How many more entries and bytes the plan's commands are allowed to write. This is limited because each write costs
+   * CPU time on every peer.
    */
   readonly #budget: { entries: number; bytes: number }
   readonly #lifetimesMs: readonly number[]
@@ -29,7 +29,7 @@ export class CommandGenerator {
   readonly #keys: readonly string[]
   /**
    * The random generator and probability for `setDefault` commands. The generator is separate so that adding these
-   * commands doesn't change the other steps that a seed produces.
+   * commands doesn't change the other steps that a random seed produces.
    */
   readonly #defaults: { readonly random: Random; readonly chance: number }
 
@@ -89,8 +89,8 @@ export class CommandGenerator {
   }
 
   /**
-   * Returns commands that write enough data to use part of a peer's `maxStateBytes`, or to exceed it. They may then
-   * delete those keys and write others.
+   * Returns commands that write enough data to use part of a peer's `maxStateBytes`, or to exceed it. Sometimes they
+   * then delete those keys and write others.
    */
   fill(): Command[] {
     const space = this.#oneOf('keys', 'maps' as const)

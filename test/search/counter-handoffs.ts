@@ -76,8 +76,8 @@ export class CounterHandoffGenerator {
   }
 
   /**
-   * Adds a fault that delays the leaving peer's last increments. Machine `to` may then learn that the peer has released
-   * its writer ID (the key of its counter share) before those increments arrive.
+   * Adds a fault that delays the leaving peer's last increments. Machine `to` might then learn that the peer has
+   * released its writer ID (the key of its counter share) before those increments arrive.
    */
   #delayIncrements(from: number, to: number): void {
     const bytesPerSecond = this.#oneOf(20_000, 100_000)
@@ -114,7 +114,7 @@ export class CounterHandoffGenerator {
   }
 
   /**
-   * Increments the counter on a peer while it is partitioned. The partition lasts long enough that the increment may be
+   * Increments the counter on a peer while it is partitioned. The partition lasts long enough that the increment can be
    * dropped from the peer's log. Only anti-entropy can then deliver it to the peer's replacement.
    */
   #incrementWhilePartitioned(peer: StartStep): void {

@@ -60,7 +60,7 @@ type OperatorFact =
    * ends of a link, or the peer that can't receive.
    */
   | { readonly is: 'disturbed'; readonly how: NetworkStep['op']; readonly names: readonly string[] }
-  /** All network faults were removed. Messages that a `clog` step delayed may keep arriving until time `from`. */
+  /** All network faults were removed. Messages that a `clog` step delayed can keep arriving until time `from`. */
   | { readonly is: 'healed'; readonly from: number }
   /** One of this process's connection attempts was rejected. */
   | { readonly is: 'turned away' }

@@ -330,8 +330,8 @@ function getPeersRunningAt(step: Step, plan: Plan): StartStep[] {
 }
 
 /**
- * Whether a peer on an earlier release may lose one of its seeds after the `visit` step, which adds many short-lived
- * peers.
+ * Whether a peer on an earlier release might lose one of its seed peers after the `visit` step, which adds many
+ * short-lived peers.
  */
 function pastReleaseMayLoseSeed(plan: Plan): boolean {
   const visit = plan.steps.findIndex(({ op }) => op === 'visit')

@@ -60,7 +60,7 @@ export class MissedDataStepGenerator {
   }
 
   /**
-   * Adds steps that publish events while one receiver is partitioned or stalled, so that the events may expire or be
+   * Adds steps that publish events while one receiver is partitioned or stalled, so that the events can expire or be
    * evicted before the receiver returns. The sender is a peer that the receiver already knows, a new or restarted peer,
    * or a peer that the receiver forgets in the meantime.
    */

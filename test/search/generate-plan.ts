@@ -67,7 +67,7 @@ export function generatePlan(seed: number, size = runSizeForSeed(seed), releases
 
 /**
  * Enables `counterHandoff` for a random fraction of the processes, from none to all of them. Unless the fraction is 0,
- * this also adds steps that exercise the option.
+ * this also adds steps that exercise the option, if the plan uses counters and is small enough.
  */
 function withCounterHandoff(plan: Plan, size: RunSize, releases: number, random: Random): Plan {
   const share = pick(random, [0, 0.6, 1, 1]) as number
@@ -142,7 +142,10 @@ function pickPeerCount(size: RunSize, random: Random): number {
   return chance < 0.85 ? 1 + random.below(5) : chance < 0.98 ? 6 + random.below(9) : 15 + random.below(56)
 }
 
-/** Occasionally lowers `maxPeers` to fit only the live peers, so that joining peers have to evict dead ones. */
+/**
+ * Occasionally lowers the `maxPeers` option to a value close to the number of live peers, so that joining peers have to
+ * evict dead ones.
+ */
 function limitPeers(maxPeers: number, random: Random): (limits: Limits) => Limits {
   return (limits) => (randomChance(random, 0.1) ? { ...limits, maxPeers } : limits)
 }

@@ -17,7 +17,7 @@ export const knownIssues: Readonly<Record<string, BugSwitch>> = {
       : command,
   ),
   /**
-   * A peer may not count the events that it missed from a sender that started before it, if it only discovers that
+   * A peer can fail to count the events that it missed from a sender that started before it, if it only discovers that
    * sender after joining. It can't tell which of the lost events were published before its own start.
    */
   'older-sender-is-not-counted': 'olderSender',

@@ -27,7 +27,10 @@ export interface World {
   readonly calls: CallLimits
   /** Overrides for the library's internal thresholds. */
   readonly thresholds: Readonly<Partial<Record<Threshold, number>>>
-  /** The rules that peers on earlier releases may violate, because of a bug that is listed in `fixed-bugs.ts`. */
+  /**
+   * The rules that peers on earlier releases are allowed to violate, because of a bug that is listed in
+   * `fixed-bugs.ts`.
+   */
   readonly excusedInReleases?: readonly Rule[]
 }
 
@@ -145,7 +148,7 @@ export type NetworkStep =
    * guarantees must still hold.
    */
   | { readonly op: 'narrow'; readonly mtu: number; readonly spared?: readonly number[] }
-  /** Limits the bandwidth of these machines. Messages may be delayed, but all other guarantees must still hold. */
+  /** Limits the bandwidth of these machines. Messages can be delayed, but all other guarantees must still hold. */
   | { readonly op: 'throttle'; readonly machines: readonly number[]; readonly bandwidth: Bandwidth }
   | { readonly op: 'heal' }
   | { readonly op: 'skew'; readonly machine: number; readonly ms: number }

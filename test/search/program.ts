@@ -276,7 +276,10 @@ export class SearchProgram {
     this.execute(command)
   }
 
-  /** Retains a value, to check later that the peer hasn't modified it. Returns the value's ID. */
+  /**
+   * Returns a value's ID. Also retains up to `maxRetainedValues` objects, to check later that the peer hasn't modified
+   * them.
+   */
   #retain(value: unknown): number {
     const id = getValueId(value)
     if (typeof value === 'object' && this.#retainedValues.length < maxRetainedValues)
@@ -343,7 +346,8 @@ export class SearchProgram {
   #delete({ space, ifPresent }: Extract<Command, { op: 'delete' }>, key: string): boolean {
     const { store, name } = this.#resolveStore(space, key)
     const over = readId(store.get(name))
-    // Skip deleting a key that this peer doesn't have, because only shared maps define what that does.
+    // Only shared maps define what deleting a missing key does, so skip such a deletion everywhere else, and also if
+    // `ifPresent` is set.
     if (over === undefined && (ifPresent === true || space !== 'maps')) return true
     store.delete(name)
     this.#env.report({ is: 'deleted', space, key, over })

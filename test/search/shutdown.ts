@@ -29,9 +29,9 @@ const secondStopVariants: readonly StopStep['second'][] = [
 
 /**
  * Varies a `stop` step based on its index in the plan. Two in three steps call the peer's `stop()` instead of the
- * dispatcher's, and five in seven add a second, overlapping call.
+ * dispatcher's, and up to five in seven add a second, overlapping call.
  *
- * @param mayShorten whether the second call may end the grace period early
+ * @param mayShorten whether the second call is allowed to end the grace period early
  */
 export function withStopVariation<S extends StopStep>(stop: S, index: number, mayShorten = true): S {
   const drainMS = [undefined, 0, 100][index % 3]

@@ -3,7 +3,9 @@ import type { OperatorCommand, ProcessSetup } from './program.js'
 
 /** The environment that a plan runs in: either simulated machines, or real processes on this computer. */
 export interface Stage {
-  /** Whether times are exact. Real processes compete for the CPU, so the model doesn't check time limits for them. */
+  /**
+   * Whether times are exact. Real processes compete for the CPU, so the model skips or relaxes time limits for them.
+   */
   readonly hasExactTiming: boolean
   /** Returns the time in milliseconds, on a clock that all processes share. */
   now(): number

@@ -37,8 +37,8 @@ export class StepGenerator {
   #startCount = 0
   #lastPickedMachine = 0
   /**
-   * Which seeds a process gets: a shared hostname, the first three machines, only the first machine, or any one running
-   * process.
+   * Which seed peers a process gets: a shared hostname, the first three machines (plus one running process, for later
+   * machines), only the first machine, or any one running process.
    */
   readonly #seedStrategy: 'name' | 'list' | 'first' | 'one'
   readonly #exitKinds: readonly Extract<Step, { op: 'end' }>['how'][]
@@ -221,8 +221,8 @@ export class StepGenerator {
   }
 
   /**
-   * Adds up to three processes. If processes have a single seed, each joins through the previous one, which may itself
-   * still be joining.
+   * Adds up to three processes. If processes have a single seed peer, each joins through the previous one, which might
+   * itself still be joining.
    */
   #addProcesses(): void {
     for (let left = this.#oneOf(1, 2, 3); left > 0 && this.#runningMachines.length < this.#options.peers + 3; left--) {
@@ -368,8 +368,8 @@ export class StepGenerator {
   // ---- Helpers
 
   /**
-   * Returns a duration that is slightly longer than one of the retention periods, such as `forgetAfterMS` or
-   * `deletionMS`.
+   * Returns a duration that is slightly longer than one of the retention periods: `forgetAfterMS`, `deletionMS` (capped
+   * at ten minutes) or one minute.
    */
   #pickTimePastRetention(): number {
     const { profiles, deletionMS } = this.#options.world

@@ -19,12 +19,12 @@ export function isEarlyRelease({ Telepathine }: Release): boolean {
   return !('isComplete' in Telepathine.prototype)
 }
 
-/** Whether a release is 1.2.0 or earlier, and so has the bugs in `bugsThroughV12`. */
+/** Whether a release is 1.2.0 or earlier, and so has the bugs in `bugsUpTo1_2`. */
 export function hasBugsUpTo1_2({ Telepathine }: Release): boolean {
   return !('isFounder' in Telepathine.prototype)
 }
 
-/** Whether a release is 1.5.0 or earlier, and so has the bugs in `bugsThroughV15`. */
+/** Whether a release is 1.5.0 or earlier, and so has the bugs in `bugsUpTo1_5`. */
 export function hasBugsUpTo1_5({ Gossip }: Release): boolean {
   return !('flushAtExit' in Gossip.prototype)
 }
@@ -34,13 +34,13 @@ export function lacksPulls({ defaultConfig }: Release): boolean {
   return defaultConfig.capabilities?.additions.has('pulls') !== true
 }
 
-/** Whether a release is 1.7.0 or earlier, and so has the bugs in `bugsThroughV17`. */
+/** Whether a release is 1.7.0 or earlier, and so has the bugs in `bugsUpTo1_7`. */
 export function hasBugsUpTo1_7({ Telepathine }: Release): boolean {
   return !('flushShared' in Telepathine.prototype)
 }
 
 /**
- * Whether a release is 1.8.0 or earlier, and so has the bugs in `bugsThroughV18`. This uses the version number, because
+ * Whether a release is 1.8.0 or earlier, and so has the bugs in `bugsUpTo1_8`. This uses the version number, because
  * the API doesn't reveal it.
  */
 export function hasBugsUpTo1_8({ version = '' }: Release): boolean {

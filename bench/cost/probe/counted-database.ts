@@ -6,15 +6,15 @@ import pg from 'pg'
 const idleIterations = 20
 
 /**
- * SQL that makes the server send a notice for each query that it runs inside a function, so that those queries can be
- * counted.
+ * SQL that makes the server send a notice for each query that it runs, including queries inside functions, so that they
+ * can be counted.
  */
 const enableAutoExplainSql = `load 'auto_explain'; set auto_explain.log_min_duration = 0;
   set auto_explain.log_nested_statements = on; set auto_explain.log_level = info`
 
 /**
- * `trips` is the number of round trips to the server, and `statements` is the number of queries run inside its
- * functions.
+ * `trips` is the number of round trips to the server, and `statements` is the number of queries that it runs, including
+ * those inside functions.
  */
 export type DatabaseTotals = Record<'trips' | 'statements', number>
 

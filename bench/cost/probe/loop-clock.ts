@@ -33,7 +33,7 @@ export class LoopClock {
     this.#activity = activity
   }
 
-  /** Replaces the global clocks and timers. Time is frozen until {@link start} is called. */
+  /** Replaces the global clocks and timers. Time is frozen until {@link start} or {@link step} is called. */
   install(): void {
     const [monotonic, wall] = [performance.now.bind(performance), Date.now]
     // Still read the real clocks, so that the cost of reading them is included.

@@ -36,7 +36,7 @@ export class WorkloadCluster {
     return import(resolveEntryPoint(this.#dir, './simulation')) as Promise<typeof Simulator>
   }
 
-  /** Starts a peer on the next port. The first peer is the seed of all others. */
+  /** Starts a peer on the next port. All peers use the first one as their seed peer. */
   start(): Root.Telepathine {
     const seeds = this.#peers.length === 0 ? [] : [`127.0.0.1:${this.#firstPort}`]
     const peer = new this.library.Telepathine(this.#firstPort + this.#peers.length, seeds).start()

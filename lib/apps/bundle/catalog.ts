@@ -23,7 +23,7 @@ export const runHistoryKeyPrefix = 'apps:ran:'
 
 /**
  * If no peer has advertised a version for this long, it is also requested from hosts that don't advertise it. A host on
- * an older release may have a version without advertising it.
+ * an older release can have a version without advertising it.
  */
 const anyHostFallbackDelayMs = 1_000
 /** A download fails if no peer has advertised the version for this long. */
@@ -113,7 +113,7 @@ export class VersionCatalog {
     }
   }
 
-  /** Returns the versions of an app that have run on any peer, highest first. */
+  /** Returns the versions of an app from the run histories of this peer and the other live peers, highest first. */
   getRunHistory(app: string): VersionRef[] {
     const own = this.#deps.commands.all.get(app)?.ran ?? []
     const all = [...own, ...this.#remoteValues(runHistoryKeyPrefix + app).flatMap(parseVersions)]
@@ -175,7 +175,7 @@ export class VersionCatalog {
   }
 
   /**
-   * Summarizes the versions of an app directory. This queries other peers, because a peer that joined late may not
+   * Summarizes the versions of an app directory. This queries other peers, because a peer that joined late might not
    * store any versions itself.
    */
   async summarizeVersions(folder: string): Promise<VersionSummary> {
@@ -193,7 +193,10 @@ export class VersionCatalog {
     return { highest: Math.max(signed, ...claimed), previous: Object.fromEntries(previous) }
   }
 
-  /** Returns the verified manifests that live peers have for an app directory, highest version first. */
+  /**
+   * Returns the verified manifests for an app directory, highest version first: those that this peer stores, and up to
+   * 64 more from other live peers.
+   */
   async #fetchManifests(folder: string): Promise<StoredVersion[]> {
     const { clock, store, distribution } = this.#deps
     const stored = this.#remoteValues(storedVersionsKeyPrefix + folder).flatMap(parseVersions)

@@ -21,9 +21,8 @@ export const distributionServiceName = 'telepathine.apps'
 const chunkBytes = 2 << 20
 /**
  * The number of copies of an archive that a peer uploads before it pauses for a cooldown. Each receiver then uploads
- * the same number, so the number of peers with the archive triples at each step, and reaches n after log₃ n steps. The
- * sender enforces the limit, because receivers on a busy machine would otherwise keep downloading from the original
- * peer.
+ * the same number, so the archive reaches n peers in O(log n) steps. The sender enforces the limit, because receivers
+ * on a busy machine would otherwise keep downloading from the original peer.
  */
 const maxUploadsPerCooldown = 2
 /**

@@ -7,9 +7,9 @@ import { archiveLimits } from './manifest.js'
 const ignoredNamePattern = /^\.(git|telepathine)$|\.log$/
 
 /**
- * Whether any of `files` outside `dir` may have changed since `time` (Unix ms). Only files under `node_modules` can be
- * checked. Any other file is assumed to have changed, because it may have been loaded through a symlink that now points
- * elsewhere.
+ * Whether any of `files` outside `dir` might have changed since `time` (Unix ms). Only files under `node_modules` can
+ * be checked. Any other file is assumed to have changed, because it might have been loaded through a symlink that now
+ * points elsewhere.
  */
 export async function hasChangedSince(files: readonly string[], dir: string, time: number): Promise<boolean> {
   const outside = [...new Set(files)].filter((file) => !file.startsWith(dir + sep))
@@ -21,8 +21,9 @@ export async function hasChangedSince(files: readonly string[], dir: string, tim
 }
 
 /**
- * Returns a hash that changes when any file under `dir` changes (following symlinks), or when a package in an
- * ancestor's `node_modules` moves. If there are too many files, returns a random value.
+ * Returns a hash that changes when a file under `dir` changes (following symlinks), or when a package in an ancestor's
+ * `node_modules` moves. Names that match `ignoredNamePattern` are skipped. If there are too many files, returns a
+ * random value.
  */
 export async function fingerprint(dir: string): Promise<string> {
   const hash = createHash('sha256')

@@ -25,7 +25,7 @@ export interface PackedApp {
   readonly unpackedBytes: number
   /** The number of files in the archive. */
   readonly files: number
-  /** The paths excluded from the archive: files that may contain secrets, and `node_modules/.bin`. */
+  /** The paths excluded from the archive, such as files that might contain secrets, and `node_modules/.bin`. */
   readonly leftOut: readonly string[]
   /** Deletes the archive and the copy in `folder`. */
   [Symbol.asyncDispose](): Promise<void>

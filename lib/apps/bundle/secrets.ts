@@ -19,8 +19,8 @@ export type KeyScanner = (data: Buffer) => boolean
  */
 const scanStrideBytes = 12
 /**
- * A gzipped file is scanned up to `maxInflatedBytes` of decompressed data, and through at most `maxGzipDepth` levels of
- * compression.
+ * The contents of a gzipped file are scanned only if they decompress to at most `maxInflatedBytes`, and through at most
+ * `maxGzipDepth` levels of compression.
  */
 const maxInflatedBytes = 256 << 20
 const maxGzipDepth = 2

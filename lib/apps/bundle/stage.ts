@@ -14,7 +14,7 @@ export interface StagedApp {
   readonly files: readonly string[]
   /** The sorted paths of the directories that are empty in the copy. */
   readonly emptyDirs: readonly string[]
-  /** The excluded paths: possible secrets, and symlinks to package executables. */
+  /** The excluded paths, such as possible secrets and `node_modules/.bin`. */
   readonly leftOut: readonly string[]
   readonly bytes: number
 }

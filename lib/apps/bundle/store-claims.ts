@@ -22,7 +22,10 @@ export const claimsDirName = '.claims'
  */
 const deadHostTimeoutMs = 24 * 3_600_000
 const renewalIntervalMs = 600_000
-/** Maximum length of a Unix socket path, in bytes. Longer paths are silently truncated. */
+/**
+ * A safe maximum length for a Unix socket path, in bytes. A path that exceeds the operating system's limit, which is
+ * slightly higher, is silently truncated.
+ */
 const maxSocketPathBytes = 100
 
 /**
@@ -109,8 +112,8 @@ export class StoreClaims {
   }
 
   /**
-   * Deletes stale temporary files left by releases up to 1.4.0. Resolves to whether a host on one of those releases may
-   * currently be storing an archive.
+   * Deletes stale temporary files left by releases up to 1.4.0. Resolves to whether a host on one of those releases
+   * might currently be storing an archive.
    */
   async cleanUpLegacyTempFiles(): Promise<boolean> {
     const incoming = join(this.#storeDir, 'incoming')
@@ -200,7 +203,7 @@ function removeOwnHostDirs(): void {
 }
 
 /**
- * Resolves to whether the app host that owns `dir` may still be alive. Also deletes any sockets in `dir` that refuse
+ * Resolves to whether the app host that owns `dir` might still be alive. Also deletes sockets in `dir` that refuse
  * connections.
  *
  * A host on release 1.5.0 shows that it is alive by listening on a socket, instead of updating its directory's mtime. A

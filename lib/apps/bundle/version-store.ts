@@ -54,7 +54,7 @@ export class VersionStore {
   readonly #versions = new Map<string, StoredVersion[]>()
   /** Unpack operations in progress, keyed by archive hash, so that concurrent callers share one. */
   readonly #pendingUnpacks = new Map<string, Promise<string>>()
-  /** Hashes of archives whose versions have been removed, but that may still be running. */
+  /** Hashes of archives whose versions have been removed, but whose apps might still be running. */
   readonly #obsoleteArchives = new Set<string>()
   readonly #deps: VersionStoreDeps
   readonly #claims: StoreClaims
@@ -308,7 +308,7 @@ async function exists(path: string): Promise<boolean> {
   return (await stat(path).catch(() => undefined)) !== undefined
 }
 
-/** Reads and parses a small JSON file. Resolves to undefined if the file is missing or corrupt. */
+/** Reads and parses a small JSON file. Resolves to undefined if the file is missing, corrupt or too large. */
 async function readJsonFile(path: string): Promise<unknown> {
   try {
     if ((await stat(path)).size > 2 * maxManifestLength) throw new Error('too large')

@@ -9,8 +9,8 @@ export function parseAddressInUse(message: string): number | string | undefined 
 }
 
 /**
- * Whether an app, or a process that it started, may be listening on an address. Always true on platforms other than
- * Linux, where this can't be checked.
+ * Whether an app, or a process that it started, might be listening on an address. Returns true if this can't be
+ * checked, for example on platforms other than Linux.
  *
  * @param pid the ID of the app's process, which is a process group leader, or undefined if the app isn't running
  */

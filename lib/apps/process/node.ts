@@ -26,7 +26,7 @@ export function findNode({ name, config }: AppSpec): string {
 function isNode(path: string): boolean {
   try {
     accessSync(path, constants.X_OK)
-    // `bun run` may put a symlink named `node` on the PATH that points to Bun.
+    // `bun run` can put a symlink named `node` on the PATH that points to Bun.
     return statSync(path).isFile() && realpathSync(path) !== realpathSync(process.execPath)
   } catch {
     return false

@@ -22,12 +22,13 @@ export interface SupervisorDeps extends RunnerOptions {
   /** How long running tasks have to finish when their app is stopped or replaced, in milliseconds. */
   readonly graceMs: number
   /**
-   * Waits until this peer may start a deployed version, and resolves to whether it is the first peer to try it. Rejects
-   * if the version failed on the first peer, or with the signal's reason.
+   * Waits until the rollout allows this peer to start a deployed version, and resolves to whether it is the first peer
+   * to try it. Rejects if the version failed on the first peer, or with the signal's reason.
    */
   waitForTurn(app: string, want: Want, signal: AbortSignal): Promise<boolean>
   /**
-   * Whether the start command `want` has succeeded on any peer. If so, this peer retries when the app fails to start.
+   * Whether the start command `want` has succeeded on any peer. If so, this peer retries when the app fails to start,
+   * unless this peer rejected the app's code.
    */
   isProven(app: string, want: Want): boolean
   /** Publishes the app's new status. */
@@ -92,7 +93,7 @@ export class AppSupervisor {
   /** The code that the current runner is running. */
   #code: AppCode | undefined
   #withdrawCallback: Withdraw | undefined
-  /** Whether this peer should offer the app's service whenever the app is up. */
+  /** Whether this peer should advertise the app's service whenever the app is up. */
   #shouldOfferService = false
   /** Whether the app's service is advertised even though the app doesn't accept tasks yet. */
   #isAdvertisedAsStarting = false
@@ -258,8 +259,8 @@ export class AppSupervisor {
 
   #shouldRetry(failure: unknown): boolean {
     if (failure instanceof VersionMissingError) return true
-    // Retry only if no older version is running. Each retry would stop that version, on the assumption that it may be
-    // holding the port or lock.
+    // Each retry would stop a running older version, on the assumption that it holds the port or lock. If an older
+    // version is running, retry only when the command has succeeded on some peer, which is checked below.
     if (failure instanceof ResourceInUseError && !this.#runner) return true
     return (failure as NodeJS.ErrnoException).code !== 'ERR_DENIED' && this.#deps.isProven(this.app, this.#desiredState)
   }

@@ -87,7 +87,7 @@ const maxVersions = 256
 /** Maximum length of a published error message, in characters. */
 export const maxErrorLength = 2_000
 /**
- * How far in the future another peer's command timestamp may be. A command that exceeds this limit is rejected. The
+ * How far in the future another peer's command timestamp can be. A command that exceeds this limit is rejected. The
  * highest timestamp wins, so such a command could never be replaced.
  */
 const maxClockSkewMs = 86_400_000

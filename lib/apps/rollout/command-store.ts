@@ -13,7 +13,8 @@ const log = createDebug('telepathine:apps')
  */
 const maxAppCount = 10_000
 /**
- * The number of versions in each app's run history: the last version that ran, plus the previous one for a rollback.
+ * The number of versions in each app's run history: the highest version that has run, plus the next highest for a
+ * rollback.
  */
 const maxRunHistory = 2
 
@@ -26,7 +27,7 @@ export interface StoredCommand {
    */
   readonly isProven: boolean
   /**
-   * The most recent versions of the app that have run, highest first. This history is kept when the command changes.
+   * The highest versions of the app that have run, in descending order. This history is kept when the command changes.
    * Earlier releases ignore this field.
    */
   readonly ran: readonly VersionRef[]

@@ -2,7 +2,7 @@ import type { Standing } from './app-state.js'
 
 /**
  * How long to wait for a new version to become ready for tasks, if the version that it replaces accepts tasks. The wait
- * is limited because the new version may intentionally not accept any.
+ * is limited because the new version might be designed not to accept any.
  */
 export const handoffTimeoutMs = 60_000
 

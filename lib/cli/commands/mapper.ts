@@ -14,8 +14,8 @@ interface Options extends JoinOptions {
 }
 
 /**
- * `discoveryTimeoutMs` is the maximum time to wait for agents. Discovery ends earlier if no additional agent appears
- * for `discoveryIdleTimeoutMs`.
+ * `discoveryTimeoutMs` is the maximum time to wait for agents. Once an agent has been found, discovery ends earlier if
+ * no additional agent appears for `discoveryIdleTimeoutMs`.
  */
 const discoveryTimeoutMs = 5_000
 const discoveryIdleTimeoutMs = 300

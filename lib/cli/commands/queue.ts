@@ -154,7 +154,7 @@ type FetchJobs = (query: Readonly<Record<string, string | number | undefined>>) 
  */
 async function isOldRelease(client: PeerClient): Promise<boolean> {
   const description = await client.request('/openapi.json').catch((error: unknown) => {
-    // Ignore HTTP errors, because a proxy may block this route.
+    // Ignore HTTP errors, because a proxy might block this route.
     if (!(error instanceof PeerHTTPError)) throw error
   })
   const { paths = {} } = (description ?? {}) as { paths?: object }

@@ -141,8 +141,8 @@ async function sendAndWait(client: PeerClient, path: string, job: TaskRequest, o
   const signal = timeoutSignal === undefined ? job.signal : AbortSignal.any([job.signal, timeoutSignal])
   let token: string | undefined
   try {
-    // If the command is interrupted, still wait briefly for the response. The peer may already have stored the job, and
-    // the response is the only way to get the job ID (token).
+    // If the command is interrupted, still wait briefly for the response. The peer might already have stored the job,
+    // and the response is the only way to get the job ID (token).
     token = ((await client.request(path, { ...job, signal: delayAbort(signal) })) as EnqueueResponse).token
     // Print the job ID (token) now, in case the command is killed. It goes to stderr because scripts expect only the
     // result on stdout.

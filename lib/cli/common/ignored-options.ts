@@ -82,8 +82,8 @@ function exclusiveActionRules(actions: readonly string[]): IgnoreRule[] {
 }
 
 /**
- * Warns about options that have no effect in the given combination. Values are never shown, because they may be secret.
- * Call this after the environment and the config file have been applied.
+ * Warns about options that have no effect in the given combination. Option values are never shown, because they can be
+ * secret. Call this after the environment and the config file have been applied.
  */
 export function warnAboutIgnoredOptions(command: Command): void {
   const { config } = command.opts<{ config?: string }>()
@@ -100,7 +100,7 @@ export function warnAboutIgnoredOptions(command: Command): void {
       if (source === undefined || ignored.has(flag)) continue
       ignored.add(flag)
       // Only warn about an option from the command line, or from the config file if nothing outside that file overrides
-      // it. Environment variables and config files may be shared by many peers, some of which do use the option.
+      // it. Environment variables and config files can be shared by many peers, some of which do use the option.
       const isInFile = source === config && (cause === undefined || getOptionSource(command, cause) === config)
       if (source !== 'cli' && !isInFile) continue
       const remedy = ignoredOptionHints[`${command.name()} ${flag}`] ?? ''

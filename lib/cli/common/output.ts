@@ -57,8 +57,9 @@ function logLine(line: string): void {
 }
 
 /**
- * Removes control characters from a string, and escapes characters that change the text direction. With `keepLines`,
- * line breaks and tabs are preserved, and the string is returned unchanged if stdout is not a terminal.
+ * Strips ANSI escape sequences from a string, replaces other control characters with spaces, and escapes characters
+ * that change the text direction. With `keepLines`, line breaks and tabs are preserved, and the string is returned
+ * unchanged if stdout is not a terminal.
  */
 export function sanitize(text: string, { keepLines = false } = {}): string {
   if (keepLines && !process.stdout.isTTY) return text

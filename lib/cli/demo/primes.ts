@@ -43,7 +43,7 @@ export class PrimeCounter {
   }
 
   /**
-   * Waits until `workers` peers offer the service, then counts the primes less than `below`. Rejects if a call fails.
+   * Waits until `workers` peers provide the service, then counts the primes less than `below`. Rejects if a call fails.
    */
   async count(below: number, calls: number, workers: number): Promise<CountResult> {
     await this.#work.waitFor('primes', { count: workers })

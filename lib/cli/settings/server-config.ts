@@ -8,7 +8,7 @@ const settingShapes: Readonly<Record<string, Setting['shape']>> = { channels: 'j
 export async function readServerConfig(file: string): Promise<NCConfig> {
   const { readConfig } = await import('../../netcluster/index.js')
   const config = await readConfig(file)
-  // Don't include the file's content in the error, because the user may have passed a key file by mistake.
+  // Don't include the file's content in the error, because the user might have passed a key file by mistake.
   if (typeof config !== 'object' || config === null) throw new Error(`${file} must contain an object with channels`)
   for (const [name, value] of Object.entries(config) as [string, unknown][]) {
     if (!/^\w+$/.test(name)) continue

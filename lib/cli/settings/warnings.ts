@@ -16,8 +16,8 @@ const commaSeparatedKeysPattern = /^[\w+/="[-]{16,}(?:\s*,\s*[\w+/="\]-]{16,})+$
 const homePathPattern = /^(?:file:)?~(?:$|[\w.-]*[\\/])/
 
 /**
- * Returns a warning for each way in which a setting probably won't do what the user intended. Values may be secret, so
- * they are never quoted.
+ * Returns a warning for each way in which a setting probably won't do what the user intended. The setting's value is
+ * never quoted, because it can be secret.
  */
 export function findSettingWarnings(setting: Setting): string[] {
   const { label, value, shape } = setting
@@ -50,8 +50,8 @@ function* findStringWarnings({ name, shape, isPath }: Setting, given: string): G
     const wanted = name === 'appEnv' ? 'the plain name of the variable' : 'the actual value'
     yield `contains a placeholder, which is not expanded; replace it with ${wanted}`
   }
-  // Skip the remaining checks for JSON values and for seeds. Seeds may be comma-separated, and the seed list of a
-  // cluster's first peer may be empty.
+  // Skip the remaining checks for JSON values and for seed peers. Seeds can be comma-separated, and the seed list of a
+  // cluster's first peer can be empty.
   if (shape === 'json' || name === 'seed') return
   if (text === '') yield 'has an empty value; fill it in, or remove it'
   if (isPath && homePathPattern.test(text)) yield 'starts with ~, which is not expanded; use an absolute path'

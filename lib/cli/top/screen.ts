@@ -15,8 +15,8 @@ export interface ScreenState {
 }
 
 /**
- * The fraction of the screen's rows below the header that each section gets. The peers section gets at least its
- * fraction, and the other sections get at most theirs.
+ * The fraction of the available screen rows that each section gets. It is a minimum for the peers section, if there is
+ * room. For the other sections it is a maximum, but never less than `minSectionRows`.
  */
 const problemsHeightFraction = 0.3
 const peersHeightFraction = 0.4

@@ -8,7 +8,7 @@ interface Waiter {
 /**
  * A weighted semaphore that admits callers in FIFO order.
  *
- * A caller is admitted whenever the current holders are below both limits. The last holder may therefore exceed
+ * A caller is admitted whenever the current holders are below both limits. The last holder can therefore exceed
  * `maxWeight`, and no weight is too large to be admitted.
  */
 export class Semaphore {

@@ -37,11 +37,11 @@ interface CachedPart {
 }
 
 /**
- * Converts a value to a form that the encoder can write and every release can decode. Only the parts that change are
- * copied.
+ * Converts a value to a form that the encoder can write and every release can decode. Only the nested values that
+ * change, and their containers, are copied.
  *
- * @throws TelepathineError `ERR_VALUE`, naming the part that can't be encoded, or `ERR_TOO_LARGE` if the value is far
- *   larger than `maxBytes`
+ * @throws TelepathineError `ERR_VALUE`, naming the nested value that can't be encoded, or `ERR_TOO_LARGE` if the value
+ *   is far larger than `maxBytes`
  */
 export function prepare(value: unknown, maxBytes: number): unknown {
   if (typeof value === 'string' && value.length <= maxBytes) return toWellFormedString(value)

@@ -4,7 +4,7 @@
  */
 import { maxDepth } from './preparation.js'
 
-/** The type codes of the MessagePack extensions that values may use. */
+/** The type codes of the MessagePack extensions that are allowed in values. */
 export const extensionTypes = {
   undefined: 0x00,
   bigint: 0x42,

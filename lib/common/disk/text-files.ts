@@ -16,7 +16,8 @@ export async function readPEM(path: string): Promise<string> {
  * env files put everything on one line with an escaped newline or a space for each line break, and YAML adds
  * indentation.
  *
- * Input in which OpenSSL can already find a block is returned unchanged. Commented-out lines are always ignored.
+ * Input in which OpenSSL can already find a block is returned unchanged, apart from decoding UTF-16. Commented-out
+ * lines are always ignored.
  */
 export function normalizePEM<T extends string | Uint8Array>(given: T): T | string {
   const decoded = typeof given === 'string' ? undefined : decodeUTF16(given)

@@ -33,8 +33,8 @@ export function shuffle<T>(random: Pick<Random, 'below'>, items: T[]): T[] {
 }
 
 /**
- * Creates a deterministic generator, `sfc32` (Chris Doty-Humphrey, PractRand), seeded with an integer of up to 53 bits.
- * The same seed gives the same sequence on every machine.
+ * Creates a deterministic generator, `sfc32` (Chris Doty-Humphrey, PractRand), from a random seed, which is an integer
+ * of up to 53 bits. The same random seed gives the same sequence on every machine.
  */
 export function seededRandom(seed: number): Random {
   return sfc32(seed >>> 0, Math.floor(seed / 0x1_0000_0000) >>> 0, 0x9e3779b9, 1)

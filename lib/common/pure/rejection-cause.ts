@@ -14,7 +14,8 @@ export type RejectionKind = 'cluster' | 'security' | 'protocol' | 'size' | 'slow
 
 /**
  * Why input was rejected: either a `RejectionKind`, or a subcategory of one that needs a different remedy. The
- * rejecting code must specify it. Never derive it from the reason string, which contains user-chosen names.
+ * rejecting code must specify it, because the reason string contains user-chosen names. It is inferred from that string
+ * only for a custom transport, which provides nothing else.
  */
 export type RejectionCause =
   | Exclude<RejectionKind, 'limit'>

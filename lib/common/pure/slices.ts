@@ -17,8 +17,8 @@ interface SlicedTask {
  * iteration runs one slice, which is a limited number of steps. Tasks run one at a time, in FIFO order. The owner calls
  * {@link Slices.run} once per iteration until they are done.
  *
- * If no other task is waiting, a new task starts immediately, using the steps left over from the latest slice. A small
- * task is therefore finished by the time `add` returns.
+ * If no other task is waiting, a new task starts immediately, using the steps left over from the latest slice. If
+ * enough steps are left, it is finished by the time `add` returns.
  */
 export class Slices {
   #firstTask: SlicedTask | undefined
@@ -133,7 +133,7 @@ export function runToCompletion(steps: Steps): void {
 }
 
 /**
- * Whether a time-sliced scan should yield after this row. It yields every 16 rows, because reading a row is much
+ * Whether a time-sliced scan should yield after this table row. It yields every 16 rows, because reading a row is much
  * cheaper than a typical step, such as changing a row.
  */
 export function shouldYieldAfterRow(row: number): boolean {

@@ -14,7 +14,7 @@ export const thresholds = {
 
   /** The columnar arrays in `columns.ts` are allocated in pages of `2 ** pageBits` elements. */
   pageBits: 16,
-  /** Minimum number of overwritten entries before a log is compacted. */
+  /** A log is compacted once its overwritten entries outnumber its current ones by about this many. */
   minReplacedEntries: 64,
   /** A key index is compacted only if its deleted entries occupy more than this many bytes. */
   minDeletedBytes: 1_024,
@@ -25,7 +25,10 @@ export const thresholds = {
   maintenanceRows: 16,
   /** Maximum size of a memory chunk that several values share. */
   maxChunkBytes: 64 << 10,
-  /** A log stores events in blocks. These are the maximum number of events per block, and its maximum size in bytes. */
+  /**
+   * A log stores events in blocks. These are the maximum number of events per block, and its maximum size in bytes. A
+   * larger event gets a block of its own.
+   */
   maxBlockEvents: 512,
   maxBlockBytes: 64 << 10,
   /**
@@ -57,7 +60,7 @@ export const thresholds = {
   transferBatchBytes: 16 << 10,
   /**
    * A bulk transfer starts by sending a short prefix of every log that is new to the receiver. This is the size limit
-   * for each prefix.
+   * for each prefix, unless its first entry is larger.
    */
   initialLogBytes: 512,
   /** Maximum number of concurrent bulk transfers. Any other peers that request one retry later. */
@@ -68,7 +71,9 @@ export const thresholds = {
    * from it.
    */
   highWaterMarkBytes: 256 << 10,
-  /** With up to this many live peers, a writer sends its datagrams directly to each of them. */
+  /**
+   * With up to this many live peers, a writer sends its datagrams directly to each of them, if they all support that.
+   */
   maxDirectPeers: 64,
   /** Maximum number of checkpoints that flow control keeps, each recording when a version of the local log was sent. */
   maxUpdateMarks: 400,
@@ -123,8 +128,8 @@ export const thresholds = {
   /** Maximum number of counter shares that are summed on each read. A counter with more shares caches its total. */
   maxSummedShares: 4,
   /**
-   * How long a write to a shared table stays in its writer's log, so that a peer that missed the broadcast can fetch
-   * it.
+   * How long a write to a shared table normally stays in the copies of its writer's log, so that a peer that missed the
+   * broadcast can fetch it. See `retention.ts` for when it is kept longer.
    */
   recordRetentionMs: 1_500,
   /**

@@ -96,7 +96,7 @@ export function awaited(clock: Clock, promise: Promise<void>): Promise<void> {
 const realSetTimeout = systemTimeout
 
 /**
- * Whether `clock` is the system clock and a test has installed fake timers, in which case its timers may never fire.
+ * Whether `clock` is the system clock and a test has installed fake timers, in which case its timers might never fire.
  */
 export function hasFakeTimers(clock: Clock): boolean {
   return clock === systemClock && setTimeout !== realSetTimeout && !createsRealTimers()
@@ -119,7 +119,7 @@ function countRealTimers(): number {
   return resources.filter((type) => type === 'Timeout').length
 }
 
-/** The smallest wall clock jump that may indicate a suspend. Smaller jumps are treated as clock adjustments. */
+/** The smallest wall clock jump that can indicate a suspend. Smaller jumps are treated as clock adjustments. */
 const minSuspendMs = 500
 
 /** The minimum interval between wall clock reads, which cost as much as the rest of `now()`. */

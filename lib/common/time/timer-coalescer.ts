@@ -1,7 +1,7 @@
 import type { Clock } from './clock.js'
 
 /**
- * A coalesced timer may fire this much earlier or later than requested. At the default heartbeat interval, the peer
+ * A coalesced timer can fire this much earlier or later than requested. At the default heartbeat interval, the peer
  * always wakes up for a heartbeat within that window.
  */
 const slackMs = 280

@@ -8,8 +8,8 @@ import { StateShape } from './text.js'
 const size = 400
 const radius = 138
 /**
- * In a cluster of up to this many peers, every peer is labeled. In a larger one, only the local, selected and unhealthy
- * peers are.
+ * In a cluster of up to this many peers, every peer is labeled. In a larger one, only the local and selected peers are,
+ * plus the suspect and dead peers if there are at most `maxProblemLabels` of them.
  */
 const maxFullyLabeledPeers = 32
 const maxProblemLabels = 14

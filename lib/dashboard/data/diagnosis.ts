@@ -14,7 +14,7 @@ interface PageDiagnosis extends Diagnosis {
   readonly findings: readonly QueueFinding[]
 }
 
-/** Peers that fail within this window may have a common cause. */
+/** Peers that fail within this window might have failed for the same reason. */
 const failureWindowMs = 10_000
 /**
  * Peers that failed at about the same time are only reported as a group if there are at least `minFailureGroupSize` of

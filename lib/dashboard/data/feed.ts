@@ -128,7 +128,7 @@ export class Feed {
     this.#socket = undefined
     this.#notify('status')
     if (code === LiveCloseCode.unauthorized && this.token !== undefined) {
-      // Retry without the token, because the peer may allow anonymous reads.
+      // Retry without the token, because the peer might allow anonymous reads.
       this.token = undefined
       this.wasTokenRejected = true
       return this.#connect()

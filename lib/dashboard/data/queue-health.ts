@@ -42,7 +42,7 @@ export function findUnhealthyQueues(rows: readonly QueueRow[]): { dead: QueueRow
   }
 }
 
-/** Returns the queue's problems, if any. Old jobs alone aren't reported, because a backlog may be intentional. */
+/** Returns the queue's problems, if any. Old jobs alone aren't reported, because a backlog can be intentional. */
 export function findQueueProblems(queue: QueueState | null, rows: readonly QueueRow[]): QueueFinding[] {
   const { dead, unserved } = findUnhealthyQueues(rows)
   return [

@@ -13,7 +13,10 @@ import { Text } from '../components/text.js'
 /** Number of jobs per page. */
 const pageSize = 20
 
-/** Returns the job state whose list is shown first when the user selects a job name. */
+/**
+ * Returns the default state tab for a job name: the first of dead, running, delayed and waiting that has jobs, or
+ * running if none does.
+ */
 export function defaultJobState(row: QueueRow): JobState {
   return countedStates.findLast((each) => (row[each] ?? 0) > 0) ?? 'running'
 }

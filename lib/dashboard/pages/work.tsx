@@ -221,7 +221,7 @@ function buildServiceRows(workers: readonly WorkerRow[], apps: readonly AppRow[]
   }))
 }
 
-/** Returns a row for each peer that serves the service or is supposed to run its app. */
+/** Returns a row for each peer that serves the service or reports a state for its app. */
 function buildPeerRows({ service, workers, apps }: ServiceTableRow): ServiceTableRow[] {
   const peers = new Set([...workers, ...apps].map(({ peer }) => peer).filter((peer) => peer !== ''))
   return [...peers].sort(compareNames).map((peer) => {

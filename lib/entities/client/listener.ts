@@ -25,8 +25,8 @@ export interface EntityClientDeps {
 }
 
 /**
- * An async iterator over an entity's events. If the entity moves, it reconnects to the new owner. A slow reader applies
- * backpressure to the owner.
+ * An async iterator over an entity's events. If the entity moves, it reconnects to the new owner. The owner buffers
+ * events for a slow reader. If that buffer overflows, the listener reconnects and calls `onMissed`.
  */
 export class EntityListener<Event> implements EntityEvents<Event> {
   readonly ready: Promise<void>

@@ -17,7 +17,7 @@ const locateTimeoutMs = 2_000
 
 /**
  * Returns an entity key's index in the route cache, which has two entries per shard. Calls made from inside an entity
- * method (`isNested`) use the second one, because a closing shard may still accept such calls while it rejects others.
+ * method (`isNested`) use the second one, because a closing shard can still accept such calls while it rejects others.
  */
 export function getRouteIndex(key: string, isNested = false): number {
   return shardOf(key) + (isNested ? shardCount : 0)
@@ -48,8 +48,8 @@ interface Waiter extends DeadlineItem {
 }
 
 /**
- * Looks up and caches the owners of shards. Calls wait here until their owner is known, and all calls for a shard share
- * one lookup. A call that fails while waiting has definitely not started.
+ * Looks up and caches the owners of shards. Calls wait here until their owner is known, and calls with the same route
+ * index share one lookup. An attempt that fails while waiting has definitely not started.
  */
 export class ShardRouter {
   /** Whether this peer is shutting down, in which case calls don't wait for a new host to appear. */
@@ -145,7 +145,7 @@ export class ShardRouter {
     while (waiters.size > 0) {
       const proposed = this.#placement.getAssignedHost(routeIndex % shardCount)
       let response = await this.#requestRoute(proposed, routeIndex)
-      // While peers have different views of the cluster, the actual owner may not be the assigned host.
+      // While peers have different views of the cluster, the actual owner might not be the assigned host.
       if (typeof response === 'string' && response !== proposed && waiters.size > 0)
         response = await this.#requestRoute(response, routeIndex)
       if (waiters.size === 0) break

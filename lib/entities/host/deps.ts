@@ -8,7 +8,7 @@ import type { EntitiesSettings } from '../options.js'
 import type { Ownership } from '../store/store.js'
 
 /**
- * How long a method may keep running after it is aborted, or after its shard starts moving to another host. Also the
+ * How long a method can keep running after it is aborted, or after its shard starts moving to another host. Also the
  * time limit for a hook.
  */
 export const defaultGraceMs = 30_000

@@ -41,7 +41,10 @@ function isPlainObject(value: object): value is Fields {
   return Object.getPrototypeOf(value) === Object.prototype
 }
 
-/** Recursively freezes a decoded value, so that modifying it throws instead of being silently lost. */
+/**
+ * Recursively freezes a decoded value, so that modifying it throws instead of being silently lost. Typed arrays can't
+ * be frozen, and are left as they are.
+ */
 export function deepFreeze(value: unknown, onMutation: () => never): unknown {
   if (typeof value !== 'object' || value === null || ArrayBuffer.isView(value)) return value
   const isCollection = value instanceof Map || value instanceof Set

@@ -58,8 +58,8 @@ export class EntityState {
   readonly #instance: { markLost(): void }
   #controller: AbortController | undefined
   /**
-   * The state after the last invocation, which may not have been written yet. Undefined if the entity still has its
-   * initial state.
+   * The state after the last invocation, which might not have been written yet. Undefined if there is nothing to store,
+   * because the entity has its initial state and `keepOpen()` isn't in effect.
    */
   #latestState: StoredState | undefined
   #bytes: Uint8Array
@@ -94,7 +94,10 @@ export class EntityState {
     return this.#controller.signal
   }
 
-  /** Whether the entity has state of its own, rather than just the initial state, which isn't stored. */
+  /**
+   * Whether the entity has state that is stored or about to be stored. An unchanged initial state is stored only if
+   * `keepOpen()` is in effect.
+   */
   get exists(): boolean {
     return this.#latestState !== undefined
   }
@@ -325,7 +328,7 @@ function newCommit(): Commit {
 
 /**
  * The `entity` object that methods and hooks receive. It uses the async context to distinguish the running method or
- * hook, which may change the state, from other code such as timers, which may not.
+ * hook, which can change the state, from other code such as timers, which can't.
  */
 class EntityView implements Entity {
   readonly #state: EntityState

@@ -20,10 +20,10 @@ export function getGroupNames(type: string) {
     /** The state of each entity, by key. */
     states: `entities/${type}/states`,
     /**
-     * A marker for each shard that has at least one entity with `keepOpen()` in effect. Outdated markers may remain.
+     * A marker for each shard that has at least one entity with `keepOpen()` in effect. Outdated markers can remain.
      */
     keptShards: `entities/${type}/kept`,
-    /** For one shard, a marker for each key whose entity has `keepOpen()` in effect. Outdated markers may remain. */
+    /** For one shard, a marker for each key whose entity has `keepOpen()` in effect. Outdated markers can remain. */
     kept: (shard: number) => `entities/${type}/kept/${shard}`,
   } as const
 }

@@ -15,13 +15,14 @@ const requestTimeoutMs = 5_000
 /** How long a new host waits before it creates any shard, so that hosts that start together can discover each other. */
 const discoveryDelayMs = 100
 /**
- * The number of timer ticks, `iterationIntervalMs` apart, that a new host also waits for before it creates a shard.
- * Elapsed time alone isn't enough, because a host can't discover others while its event loop is blocked.
+ * The number of timer ticks, `iterationIntervalMs` apart, that a new host also waits for before it creates a shard,
+ * unless it knows no live peers. Elapsed time alone isn't enough, because a host can't discover others while its event
+ * loop is blocked.
  */
 const discoveryIterations = 4
 const iterationIntervalMs = 4
 /**
- * How long the last host waits for a new host to appear before it drops its state. A new peer may not advertise the
+ * How long the last host waits for a new host to appear before it drops its state. A new peer might not advertise the
  * entity type until its `joined()` has resolved.
  */
 const newHostTimeoutMs = 500
@@ -154,7 +155,7 @@ export class MemoryEntityStore implements EntityStore {
   }
 
   /**
-   * Handles {@link RequestKind.isFree}. Returns whether this host agrees that `requester` may create the shard with no
+   * Handles {@link RequestKind.isFree}. Returns whether this host agrees that `requester` can create the shard with no
    * state.
    */
   isFree(shard: number, requester: string, view: number): boolean {
@@ -185,7 +186,7 @@ export class MemoryEntityStore implements EntityStore {
     return true
   }
 
-  /** Returns a hash of the names of all peers that may own shards. */
+  /** Returns a hash of the names of all peers that might own shards. */
   #hashMembership(): number {
     return this.#deps.router.registry.endpoints(this.#service).reduce((hash, { peer }) => hash32(peer, hash), 0)
   }

@@ -57,8 +57,8 @@ export class LeaseMonitor {
   /**
    * Resolves to the name of the peer that holds a lease, or to undefined if the lease has ended permanently.
    *
-   * If the queue may be a copy, the lease's holder may belong to another cluster. In that case, resolves to this peer's
-   * own name, so that callers keep retrying on this peer until the lease expires.
+   * If the queue might be a copy, the lease's holder could belong to another cluster. In that case, resolves to this
+   * peer's own name, so that callers keep retrying on this peer until the lease expires.
    */
   findLeaseHolder(id: string): Promise<string | undefined> {
     const { values, group } = this.#deps
@@ -113,9 +113,10 @@ export class LeaseMonitor {
   }
 
   /**
-   * Whether this peer may connect to a lease holder. If the queue is a copy, the holder may still be using the
-   * original, and connecting would merge the two clusters. A copy of a queue directory is detectable, because it has a
-   * different `place`. A copy of a database isn't, so with a database server, the holder must already be a known peer.
+   * Whether it is safe for this peer to connect to a lease holder. If the queue is a copy, the holder might still be
+   * using the original, and connecting would merge the two clusters. A copy of a queue directory is detectable, because
+   * it has a different `place`. A copy of a database isn't, so with a database server, the holder must already be a
+   * known peer.
    */
   #canConnectToHolder({ peer, place }: LeaseValue): boolean {
     const { router, own } = this.#deps

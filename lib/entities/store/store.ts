@@ -31,7 +31,7 @@ export interface Ownership {
    * Prevents earlier owners from changing an entity's state, like {@link Ownership.load}. Resolves to false if it must
    * be retried.
    *
-   * Unlike `load`, this may be called while the entity is open. It never rewrites a state that this owner has already
+   * Unlike `load`, this can be called while the entity is open. It never rewrites a state that this owner has already
    * loaded, so the revision that the entity's next write expects stays valid.
    */
   fence(key: string): Promise<boolean>

@@ -3,11 +3,11 @@ import type { Clock } from '../../common/time/clock.js'
 import { type EngineValues, isLeaseGroup } from '../../queue/engine.js'
 
 /**
- * Adds a timeout to an engine's key-value storage. Pending calls are rejected if the oldest one gets no response within
- * `ms`. Like any rejected call, they may still take effect.
+ * Adds a timeout to an engine's key-value storage. If the oldest pending call gets no response within `ms`, all calls
+ * that were sent at least `ms` ago are rejected. Like any rejected call, they can still take effect.
  *
- * Time spent waiting behind earlier calls isn't counted. Otherwise, a slow engine would receive retries of calls that
- * it is still working on, and would never catch up.
+ * The timeout starts when a call becomes the oldest one, not when it is sent. Otherwise, a slow engine would receive
+ * retries of calls that it is still working on, and would never catch up.
  */
 export function withTimeout(values: EngineValues, clock: Clock, ms: number): Required<EngineValues> {
   const [guardLease, guardOther] = [createTimeoutGuard(clock, ms), createTimeoutGuard(clock, ms)]

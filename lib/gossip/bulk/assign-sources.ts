@@ -1,4 +1,7 @@
-/** Decides which peer to pull each log from. A peer that has offered a log is called a source of that log. */
+/**
+ * Decides which peer to pull each log from. A peer offers a log by announcing that it has entries that this peer is
+ * missing, and is then called a source of that log.
+ */
 import type { Member } from '../membership/member.js'
 import type { LogPosition } from '../state/resync.js'
 import { maxListedLogs, type PullReassembler } from '../wire/pull.js'
@@ -15,7 +18,7 @@ const windowBytesPerLog = 256
  */
 const minSpeedupToSwitch = 2
 
-/** A peer that has offered logs, which this peer can pull from it. */
+/** A peer that has offered logs for this peer to pull. */
 export interface PullSource {
   readonly member: Member
   readonly window: PullWindow
@@ -43,8 +46,8 @@ export interface PendingPull {
 export interface WantedLog {
   readonly offers: Map<PullSource, LogPosition>
   /**
-   * The highest offered version. The pull stops there, because later entries arrive faster through broadcasts and small
-   * repairs.
+   * The highest offered version. The pull stops there, because later entries arrive faster through broadcasts and
+   * anti-entropy.
    */
   targetVersion: number
   /**
@@ -62,7 +65,7 @@ export interface WantedLog {
 }
 
 interface AssignmentLimits {
-  /** How many additional pulls may start. */
+  /** How many additional pulls can start. */
   readonly pulls: number
   /** Whether to prefer a peer whose speed hasn't been measured yet to the fastest known one. */
   readonly mayTryNewSource: boolean

@@ -3,9 +3,9 @@ import type { MemberList } from '../membership/member-list.js'
 import type { MissingRange } from './missing-range.js'
 
 /**
- * Provides compatibility with releases up to 1.6.0, which push every large repair instead of letting the receiver pull
+ * Provides compatibility with releases up to 1.6.0, which push every bulk transfer instead of letting the receiver pull
  * it. Their pushes would starve pulls on the same link, so all peers fall back to pushes (legacy mode) while such a
- * member may be running.
+ * member might be running.
  *
  * Pushes can fill a connection for longer than an event's TTL, and a pull would have to wait behind them. Peers
  * therefore keep pushing after legacy mode has turned off, until the receiver has caught up.
@@ -19,7 +19,7 @@ export class LegacyMode {
    * the start of that push.
    */
   readonly #outgoingPushVersions = new WeakMap<Member, ReadonlyMap<number, number>>()
-  /** For each log, the version up to which other peers may be pushing it to this peer. */
+  /** For each log, the version up to which other peers might be pushing it to this peer. */
   readonly #incomingPushVersions = new WeakMap<Member, number>()
 
   constructor(memberList: MemberList) {
@@ -50,8 +50,9 @@ export class LegacyMode {
   }
 
   /**
-   * Records the start of a push of all missing entries. Pushes that the recipient requested are recorded too, since the
-   * recipient may still be in legacy mode.
+   * Records the current version of each log that is about to be pushed, so that `requiresPush` stays true until the
+   * recipient has caught up. This also applies to a push that the recipient requested, because the recipient might
+   * still be in legacy mode.
    */
   recordPush(partner: Member, needs: readonly MissingRange[]): void {
     this.#outgoingPushVersions.set(partner, new Map(needs.map(({ member }) => [member.identity.id, member.maxVersion])))
@@ -59,7 +60,7 @@ export class LegacyMode {
 
   // ---- as the receiver
 
-  /** Whether other peers may be pushing a log to this peer. */
+  /** Whether other peers might be pushing a log to this peer. */
   isBeingPushed(log: Member): boolean {
     return this.isOn || log.maxVersion < (this.#incomingPushVersions.get(log) ?? 0)
   }

@@ -9,7 +9,7 @@ import { maxWindowBytes } from './window.js'
 /** Another batch isn't worth starting if fewer than this many of the requested bytes remain. */
 const minBatchBytes = 4 << 10
 
-/** A batch that is being sent in parts. `sent` is the number of bytes sent so far. */
+/** A batch of log entries that is being sent as several messages (parts). `sent` is the number of bytes sent so far. */
 export interface PartialBatch {
   readonly range: BatchRange
   readonly bytes: Uint8Array
@@ -17,11 +17,12 @@ export interface PartialBatch {
 }
 
 /**
- * Responds to a pull: sends the requested number of bytes (one window), and then an offer message that lists the
- * remaining logs.
+ * Responds to a pull: sends about the requested number of bytes (one window), and then a bulk transfer offer that lists
+ * the remaining logs.
  *
- * Batches are sent in small parts, so that the receiver sees progress on a large value and the closing offer can't
- * overtake it. A batch that is larger than the whole window stays unfinished, and the next pull continues it.
+ * Batches are split into small messages (parts), so that the receiver sees progress on a large value and the closing
+ * offer can't overtake it. A batch that is larger than the whole window can stay unfinished, in which case the next
+ * pull continues it.
  */
 export class PullResponse {
   isDone = false
@@ -64,7 +65,7 @@ export class PullResponse {
     return this.#batches.current
   }
 
-  /** Sends the next part, and returns its size. */
+  /** Sends the next part of the pull response, and returns its size. */
   send(now: number): number {
     const open = (this.#openBatch ??= this.#nextBatch(now))
     const bytes = open === undefined ? 0 : this.#sendNextPart(open)

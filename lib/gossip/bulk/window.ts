@@ -34,8 +34,8 @@ export class PullWindow {
   }
 
   /**
-   * The throughput in bytes per millisecond, including the latency of each pull. Undefined until a response has been
-   * large or slow enough to measure.
+   * The effective throughput in bytes per millisecond, which is reduced to account for the wait before each response
+   * starts. Undefined until a response has been large or slow enough to measure.
    */
   get bytesPerMs(): number | undefined {
     return this.#bytesPerMs

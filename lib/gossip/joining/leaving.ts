@@ -40,13 +40,13 @@ interface LocalData {
 }
 
 /**
- * Keeps a peer running after it has written its leave message, until all live peers have acknowledged its whole log.
- * The leave message is the last entry, so a peer that has it also has every write. Each peer then acknowledges the
- * shared tables, which may contain entries that only the leaving peer has.
+ * Keeps a peer running after it has written its leave message, until all live peers have acknowledged its whole log or
+ * a timeout expires. The leave message is the last entry, so a peer that has it also has every write. Each peer then
+ * acknowledges the shared tables, which can contain entries that only the leaving peer has.
  *
- * The leaving peer doesn't wait for a peer that goes silent, provided that another peer has acknowledged the log and
- * can pass it on. If it has the last copy of the state, it dials its known addresses before discarding that copy, in
- * case a peer has just started at one of them.
+ * The leaving peer stops waiting for a peer that is declared dead, provided that another peer has acknowledged the
+ * writes and can pass them on. If the leaving peer has the last copy of the state, it dials its known addresses before
+ * discarding that copy, in case a peer has just started at one of them.
  */
 export class LeaveProtocol {
   readonly #deps: Deps
@@ -61,7 +61,7 @@ export class LeaveProtocol {
    */
   #successorDials: { readonly addresses: Set<string>; readonly until: number } | undefined
   #nextCheck = -Infinity
-  /** The peers that may be missing local writes. Undefined while this peer is still waiting for receipts. */
+  /** The peers that might be missing local writes. Undefined while this peer is still waiting for receipts. */
   #unconfirmedPeers: readonly string[] | undefined
 
   constructor(deps: Deps, localData: LocalData, now: number, until: number) {
@@ -75,12 +75,12 @@ export class LeaveProtocol {
     return this.#deadline
   }
 
-  /** The names of the peers that may be missing local writes. Undefined while this peer must keep running. */
+  /** The names of the peers that might be missing local writes. Undefined while this peer must keep running. */
   get unconfirmed(): readonly string[] | undefined {
     return this.#unconfirmedPeers
   }
 
-  /** Whether a live peer may not have received the leave message. */
+  /** Whether a live peer might not have received the leave message. */
   get isLeaveUnconfirmed(): boolean {
     return [...this.#receiptRequests.keys()].some(({ isLive }) => isLive)
   }

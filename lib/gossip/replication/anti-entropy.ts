@@ -23,8 +23,8 @@ const maxDiscoveryIntervalMs = 200
  */
 const quietIntervalFactor = 5
 /**
- * The maximum interval between exchanges in an idle cluster. If an already extended interval passes without a mismatch
- * or a loss, the next one is twice as long, up to this limit. Tables are compared only in exchanges, so the limit
+ * If an interval that `quietIntervalFactor` has extended passes without a mismatch or a loss, the interval is doubled
+ * once more, but not beyond this limit. Tables are compared only in exchanges, so with the default settings, the limit
  * ensures that they converge within 15 s even if one digest has to be retried.
  */
 const maxIdleIntervalMs = 10_000
@@ -98,7 +98,7 @@ export class AntiEntropy {
     if (now >= this.#nextExchangeAt || (this.#isFullyBackedOff && this.#hasAnomalies(now))) this.exchange(now)
   }
 
-  /** The total number of repairs, unanswered requests and table mismatches. */
+  /** The total number of exchanges started because of a mismatch, unanswered requests and table mismatches. */
   get #anomalyCount(): number {
     const { requests, tables } = this.#deps
     return requests.counts.pulled + requests.counts.unanswered + tables.repairRequestCount

@@ -75,7 +75,7 @@ export class Broadcast {
   #lastVersionWithoutPeers = 0
   readonly #sentByDatagram = { from: 0, to: 0 }
   /**
-   * The joining peers that this peer has yet to announce. They contacted this peer first, so other peers may not know
+   * The joining peers that this peer has yet to announce. They contacted this peer first, so other peers might not know
    * them. Bounded by the number of members.
    */
   readonly #joiners = new Set<Member>()
@@ -166,7 +166,7 @@ export class Broadcast {
     this.#dueAt = mayWait ? Math.min(this.#dueAt, now + this.#config.gossipIntervalMs) : -Infinity
   }
 
-  /** Schedules a broadcast that announces a member to the cluster, because other peers may not know it yet. */
+  /** Schedules a broadcast that announces a member to the cluster, because other peers might not know it yet. */
   introduce(member: Member, now: number): void {
     if (this.#memberList.isLogWithheld(member, now)) return
     if (this.#joiners.size === 0) this.#announceJoinersAt = now + joinerBatchDelayMs
@@ -174,8 +174,9 @@ export class Broadcast {
   }
 
   /**
-   * Makes the next broadcast go directly to every peer. Call this after writing a death report, which must not depend
-   * on relays that may have died at the same time.
+   * Makes the next broadcast go directly to every peer, if it fits in a datagram and there are at most
+   * `maxDirectDeathReports` live peers. Call this after writing a death report, which shouldn't depend on relays that
+   * might have died at the same time.
    */
   avoidRelays(): void {
     this.#deathReportVersion = this.#memberList.self.maxVersion

@@ -27,8 +27,9 @@ const maxFailedRepairs = 3
 const maxReturnedMembers = 16
 
 /**
- * Why an exchange was started: `regular` is periodic, `repair` resolves a mismatch, `join` requests the list of the
- * other peer's logs, and `probe` tests whether datagrams reach a peer that connections can't.
+ * Why an exchange was started: `repair` resolves a mismatch, `join` requests the list of the other peer's logs, and
+ * `probe` tests whether datagrams reach a peer that connections can't. `regular` covers the rest, such as periodic
+ * exchanges and receipt requests.
  */
 export type ExchangePurpose = 'regular' | 'repair' | 'join' | 'probe'
 
@@ -59,10 +60,13 @@ interface Deps {
 
 /** Encodes and sends the digests that start exchanges, and tracks each request until its response arrives. */
 export class ExchangeRequests {
-  /** Counts regular exchanges, repairs (`pulled`), and exchanges of either kind that got no response. */
+  /**
+   * Counts the exchanges started to resolve a mismatch (`pulled`), all other exchanges (`regular`), and those of either
+   * kind that got no response.
+   */
   readonly counts = { regular: 0, pulled: 0, unanswered: 0 }
   readonly #deps: Deps
-  /** The open requests by token, oldest first. Limited to `maxExchanges` entries. */
+  /** The open requests by request ID, oldest first. Limited to `maxExchanges` entries. */
   readonly #openRequests = new Map<number, PendingExchange>()
   #nextToken = 1
   #failedRepairs = 0
@@ -84,7 +88,7 @@ export class ExchangeRequests {
 
   // ---- open requests
 
-  /** Records a request, and returns the token that its response will carry. */
+  /** Records a request, and returns the request ID that its response will carry. */
   open(partner: string, purpose: ExchangePurpose, now: number): number {
     const token = this.#nextToken++
     this.#openRequests.set(token, { partner, purpose, at: now })
@@ -170,8 +174,8 @@ export class ExchangeRequests {
   }
 
   /**
-   * Sends a beacon to an address where a peer may have restarted, so that the peer finds this cluster. A beacon is a
-   * datagram query with token 0.
+   * Sends a beacon to an address where a peer might have restarted, so that the peer finds this cluster. A beacon is a
+   * datagram query with request ID 0.
    */
   sendBeacon(address: string, now: number): void {
     this.#deps.outbox.datagram('repair', address, [

@@ -51,7 +51,7 @@ interface ExchangePartner {
 }
 
 interface Delta {
-  /** The exchange's token, or 0 if the receiver has no open request for this delta. */
+  /** The exchange's request ID, or 0 if the receiver has no open request for this delta. */
   readonly token: number
   /**
    * A `request` delta requires a response, and an `answer` delta doesn't. For a joining peer, `list` appends the list
@@ -257,8 +257,8 @@ export class Exchanges {
         this.#unknownPeers.set(header.name, header.incarnation)
         if (dropOldest(this.#unknownPeers, thresholds.maxExchanges)) thresholdHits.maxExchanges++
       }
-      // The sender's clock was set back, so it doesn't know that it once had a higher incarnation. Send it that
-      // incarnation's log so that it finds out.
+      // The sender had a higher incarnation before, so its clock must have been set back. Send the log of that higher
+      // incarnation, which makes the sender start a new incarnation above it.
       if (isOlder) needs.push({ member: known, from: 0 })
     }
     for (const entry of entries) {
@@ -488,7 +488,7 @@ export class Exchanges {
     return hasNew || hasDuplicates
   }
 
-  /** Reads the list of logs that follows a delta sent to a joining peer. Older releases may not send one. */
+  /** Reads the list of logs that follows a delta sent to a joining peer. Older releases might not send one. */
   #handleLogList(reader: Reader, token: number, sender: Header, via: Send['via'], now: number): void {
     const { requests, joining } = this.#deps
     const request = requests.get(token)

@@ -35,8 +35,8 @@ interface Deps {
 
 /**
  * Sends the undelivered part of the local log when the process exits. At that point, the peer can neither open
- * connections nor repair losses, so the entries go to the connected members immediately, regardless of flow control.
- * Each recipient relays them along the ring, up to the next recipient.
+ * connections nor repair losses, so the entries go to up to `config.arcs` connected members immediately, regardless of
+ * flow control. Each recipient relays them along the ring, up to the next recipient.
  */
 export class ExitFlush {
   readonly #deps: Deps

@@ -136,8 +136,8 @@ export class FlowControl {
   }
 
   /**
-   * Returns how many bytes can be queued before `set` returns false: one second's worth at the current rate, capped at
-   * `max`.
+   * Returns how many bytes can be queued before `set` returns false: one second's worth at the current rate or
+   * `minBurstBytes`, whichever is larger, capped at `max`.
    */
   getBacklogLimit(max: number): number {
     return Math.min(max, Math.max(minBurstBytes, this.#rate))

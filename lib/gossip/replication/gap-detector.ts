@@ -17,15 +17,18 @@ import type { Laggards } from './laggards.js'
 import { PartnerProgress } from './partner-progress.js'
 
 /**
- * The grace period before a mismatch is treated as a loss, since the missing entries may still be in flight. It doubles
- * when a bulk transfer duplicates entries that arrived in the meantime, and halves every `graceHalfLifeMs`.
+ * The grace period before a mismatch is treated as a loss, since the missing entries might still be in flight. It
+ * doubles when a delta that is larger than a datagram contains only duplicates, and halves every `graceHalfLifeMs`.
  */
 const minGraceMs = 15
 const maxGraceMs = 1_000
 const graceHalfLifeMs = 2_000
 /** The network is considered slow if the grace period before repairs has grown beyond this. */
 const slowLinkGraceMs = 100
-/** The minimum interval between repairs. The interval doubles each time a repair comes back empty. */
+/**
+ * The minimum interval between requests for lost entries (repairs). The interval doubles after each empty response, up
+ * to `gossipIntervalMs`.
+ */
 const minRepairIntervalMs = 100
 /** An unanswered request for specific logs is retried after this delay, for up to `maxAttempts` attempts in total. */
 const retryDelayMs = 100
@@ -70,8 +73,8 @@ interface Deps {
 }
 
 /**
- * Detects that another peer has entries that this peer is missing, and decides when to treat them as lost and request a
- * repair.
+ * Detects that another peer has entries that this peer is missing, and decides when to treat them as lost and request
+ * them. Such a request is called a repair.
  */
 export class GapDetector {
   readonly partnerProgress: PartnerProgress

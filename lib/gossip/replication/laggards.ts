@@ -10,8 +10,8 @@ import type { Outbox } from './outbox.js'
 /** How long a member must stay behind to become a laggard. A member that has merely stalled catches up sooner. */
 const catchUpTimeoutMs = 1_000
 /**
- * A member is allowed this many round trips of extra lag, because an offer, the pull and the next receipt take that
- * long even if the member keeps up.
+ * A member is allowed this many round trips of extra lag, because a bulk transfer offer, the pull and the next receipt
+ * take that long even if the member keeps up.
  */
 const graceRoundTrips = 3
 /** Receipts that are further apart than this don't show whether the member stayed behind in between. */
@@ -100,8 +100,8 @@ export class Laggards {
   }
 
   /**
-   * Returns the current laggards. A member stays a laggard until a receipt shows that it has caught up, because a
-   * silent member may be receiving nothing.
+   * Returns the current laggards. While the local write rate stays high, a live member normally stays a laggard until a
+   * receipt shows that it has caught up, because a silent member might be receiving nothing.
    */
   getLaggards(now: number): ReadonlySet<Member> {
     const lagging = this.#laggards

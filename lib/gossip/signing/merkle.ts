@@ -16,7 +16,7 @@ export function treeDepth(count: number): number {
 }
 
 /**
- * Counts the levels below `depth` at which this leaf's path has a sibling. The last node of a level may not have one.
+ * Counts the levels below `depth` at which this leaf's path has a sibling. The last node of a level might not have one.
  */
 export function countSiblingsBelow(depth: number, index: number, count: number): number {
   let siblings = 0

@@ -19,8 +19,9 @@ export class DeliveredEvents {
   /** By log ID: the sequence number of the latest event, and when the last of the log's events expires. */
   readonly #unexpiredByLogId = new Map<number, { readonly sequence: number; readonly until: number }>()
   /**
-   * By log ID, the sequence number of the latest event, for logs whose events have all expired locally. Those events
-   * may not have expired on other peers yet. Bounded by `maxForgottenMembers`.
+   * By log ID, the sequence number of the latest event, for logs whose events have all expired locally or that didn't
+   * fit in `#unexpiredByLogId`. Those events might not have expired on other peers yet. Bounded by
+   * `maxForgottenMembers`.
    */
   readonly #expiredByLogId = new Map<number, number>()
   readonly #maxUnexpired: number

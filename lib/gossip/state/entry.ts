@@ -70,7 +70,7 @@ export function isTableKey(key: string): boolean {
 }
 
 /**
- * Whether a key is internal to the library, such as the key that announces a dispatcher's service. Internal keys may
+ * Whether a key is internal to the library, such as the key that announces a dispatcher's service. Internal keys can
  * exceed `maxStateBytes`. Other keys that start with a NUL contain user data, and aren't internal: escaped per-peer
  * keys, shared tables and presence.
  */

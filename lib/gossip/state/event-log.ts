@@ -80,8 +80,8 @@ export class EventLog {
   }
 
   /**
-   * Like `append`, but for a value in a received message. The log may keep the message's buffer instead of copying the
-   * value.
+   * Like `append`, but for a value in a received message. The log might keep the message's buffer instead of copying
+   * the value.
    */
   appendReceived(entry: Entry, message: Uint8Array, start: number, end: number): void {
     if (message.length < thresholds.minSharedBytes || this.#signed) return this.append(entry, message, start, end)
@@ -95,8 +95,8 @@ export class EventLog {
   }
 
   /**
-   * Call this after appending a message's events. If they take up only a small part of its buffer, they are copied so
-   * that the buffer can be freed.
+   * Call this after appending a message's events. If they use less than `minBlockUtilization` of its buffer, they are
+   * copied so that the buffer can be freed.
    */
   endMessage(): void {
     const block = this.#blocks[this.#blocks.length - 1]
@@ -287,7 +287,10 @@ export class EventLog {
       block.head++
   }
 
-  /** Copies a block's live events to a buffer of the exact size, if they make up only a small part of the block. */
+  /**
+   * Copies a block's live events to a buffer of the exact size, if the block is below `minBlockUtilization` or
+   * `minLiveFraction`.
+   */
   #compactIfSparse(at: number): void {
     const block = this.#blocks[at] as EventBlock
     const { chunk, keys } = block

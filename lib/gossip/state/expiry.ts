@@ -13,7 +13,7 @@ const bucketMs = 16
 export interface Timer {
   readonly owner: TimerOwner
   readonly deadline: number
-  /** The row in which the owner stores the entry. */
+  /** The row (index in the owner's columns) at which the entry is stored. */
   row: number
 }
 
@@ -45,7 +45,7 @@ export class Expiry {
   readonly slices = new Slices()
   readonly #timers = new TimeBuckets<LinkedTimer>(bucketMs)
   /**
-   * How many extra timers the next `run` may fire to catch up, or undefined if the last run handled every timer that
+   * How many extra timers the next `run` can fire to catch up, or undefined if the last run handled every timer that
    * was due.
    */
   #extraSteps: number | undefined

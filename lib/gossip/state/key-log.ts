@@ -47,7 +47,7 @@ export interface KeyLogListener {
   expired(log: KeyLog, entry: Entry): void
   /** An event arrived. Each event is reported once. */
   event(log: KeyLog, entry: Entry): void
-  /** The owner dropped `count` consecutive events before they arrived here. */
+  /** `count` consecutive events expired or were dropped before they arrived here. */
   eventsMissed(log: KeyLog, count: number): void
   /**
    * An entry wasn't stored because it exceeds one of this peer's size limits. Its key's previous value has been
@@ -168,7 +168,7 @@ export class KeyLog implements LogPosition, KeyedEntriesOwner, TimerOwner {
   }
 
   /**
-   * Iterates over the keyed entries, yielding the key if it has a value, and otherwise undefined. The log may be
+   * Iterates over the keyed entries, yielding the key if it has a value, and otherwise undefined. The log can be
    * modified or cleared during iteration.
    */
   walkKeys(now: number): Iterable<string | undefined> {
@@ -469,7 +469,7 @@ export class KeyLog implements LogPosition, KeyedEntriesOwner, TimerOwner {
 
   /**
    * Applies the records of a delta that starts at `from`, which must not exceed `maxVersion`, and skips those that are
-   * already known. `allowedOmissions` specifies which entries the sender may omit. Throws `Malformed`, in which case
+   * already known. `allowedOmissions` specifies which entries the sender can omit. Throws `Malformed`, in which case
    * the records before the malformed one stay applied.
    */
   readRecords(
@@ -635,7 +635,7 @@ export class KeyLog implements LogPosition, KeyedEntriesOwner, TimerOwner {
   }
 
   /**
-   * Whether this replica may grow to `bytes`. It allows more than `maxStateBytes`, because a replica can temporarily be
+   * Whether this replica can grow to `bytes`. It allows more than `maxStateBytes`, because a replica can temporarily be
    * larger than the owner's log while deletions are in flight.
    */
   #canGrowTo(key: string, bytes: number): boolean {

@@ -74,7 +74,8 @@ export class KeyTable implements RowOwner {
   }
 
   /**
-   * Yields each key that has a value, and undefined for every other entry. Skips keys that are added during iteration.
+   * Yields each key that has a value, except the metadata and capabilities, and undefined for every other entry. Skips
+   * keys that are added during iteration.
    */
   *walkKeys(now: number): Iterable<string | undefined> {
     for (const row of this.#index.rows({ includeAdded: false })) yield this.#getVisibleKey(row, now)
@@ -106,7 +107,7 @@ export class KeyTable implements RowOwner {
   }
 
   /**
-   * Yields the entries that haven't been stored again since {@link KeyTable.markAllUnconfirmed}. The table may be
+   * Yields the entries that haven't been stored again since {@link KeyTable.markAllUnconfirmed}. The table can be
    * modified during iteration.
    */
   *unconfirmed(): IterableIterator<Entry> {

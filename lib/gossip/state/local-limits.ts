@@ -10,8 +10,9 @@ import type { KeyLog } from './key-log.js'
 
 /**
  * Replicas on older releases silently drop anything beyond twice their `maxStateBytes`, including tombstones and table
- * records. The log is therefore capped at `legacyLogSizeFactor` times `maxStateBytes` for any write, and at
- * `copyLogSizeFactor` times for copies of other peers' writes.
+ * records. While such a peer needs table entries copied to the log, the log is therefore capped at
+ * `legacyLogSizeFactor` times `maxStateBytes` for the application's writes, and at `copyLogSizeFactor` times for those
+ * copies.
  */
 const legacyLogSizeFactor = 1.9
 const copyLogSizeFactor = 1.5

@@ -12,8 +12,8 @@ import type { Outbox } from '../replication/outbox.js'
 const reportIntervalMs = 10_000
 
 /**
- * Reports log entries that a peer didn't store because they exceed its size limits. Both that peer and the log's owner
- * emit an event.
+ * Reports log entries that a peer didn't store because they exceed its size limits. That peer emits an event. So does
+ * the log's owner, if it is live and supports the `omissions` extension, and the cause isn't `source`.
  */
 export class OmissionReports {
   readonly #config: GossipConfig

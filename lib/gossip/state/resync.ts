@@ -44,7 +44,7 @@ export class Resync {
   /** Whether the replica had entries when the current resync started. They are removed unless they arrive again. */
   hasOldEntries = false
   /**
-   * How many bytes the replica may exceed its usual size limit by, until the entries from before the resync are
+   * How many bytes the replica can exceed its usual size limit by, until the entries from before the resync are
    * removed.
    */
   extraBytes = 0

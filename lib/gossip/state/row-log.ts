@@ -68,7 +68,7 @@ export class RowLog {
   }
 
   /**
-   * Yields the rows that haven't been appended again since {@link RowLog.markAllUnconfirmed}. The log may be modified
+   * Yields the rows that haven't been appended again since {@link RowLog.markAllUnconfirmed}. The log can be modified
    * during iteration.
    */
   *unconfirmed(): IterableIterator<number> {

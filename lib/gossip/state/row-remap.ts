@@ -20,7 +20,7 @@ export interface NumberedRows {
 }
 
 /**
- * Yields all rows in order. As with a Map, keys may be added and deleted during iteration, and the owner may even
+ * Yields all rows in order. As with a Map, keys can be added and deleted during iteration, and the owner can even
  * replace its index. Keys that are added during iteration are skipped if `includeAdded` is false.
  */
 export function* iterateRows(owner: { readonly index: NumberedRows }, { includeAdded = true } = {}): Generator<number> {

@@ -23,12 +23,12 @@ const minChunkBytes = 128
 export const valueHeaderBytes = 8
 
 /**
- * Stores the values of one peer's keys by row; see `key-index.ts`. The memory of a value is never overwritten, so views
- * of it stay valid.
+ * Stores the values of one peer's keys by row, the number that `KeyIndex` assigns to each key. The memory of a value is
+ * never overwritten, so views of it stay valid.
  *
  * With a million small values, one array object each would need more memory than the values themselves, so they are
- * packed into chunks. A chunk that is less than half used is copied to the newest chunk and freed, which keeps the
- * total below twice the size of the values.
+ * packed into chunks. A chunk that is less than half used is copied to the current chunk and freed, so the other chunks
+ * take at most twice the size of their values and headers.
  */
 export class ValueHeap {
   readonly #signed: boolean
@@ -91,7 +91,7 @@ export class ValueHeap {
     if (chunkId !== this.#currentChunkId) this.#compactIfSparse(chunkId)
   }
 
-  /** Reassigns a value to another row; see `RowOwner`. */
+  /** Updates a value's row number after a compaction of the `KeyIndex` has renumbered its key. */
   moveRow(from: number, to: number): void {
     const chunk = this.#chunks[this.#locations.at(2 * from)]
     if (chunk === undefined) return

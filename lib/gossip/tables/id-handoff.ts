@@ -169,8 +169,8 @@ export class IdHandoff {
   }
 
   /**
-   * Handles a `wantsId` message by sending one spare writer ID, if there is one. The requester is still joining, so it
-   * may not be a member yet.
+   * Handles a `wantsId` message by sending one spare writer ID, if there is one and this peer isn't leaving. The
+   * requester is still joining, so it might not be a member yet.
    */
   onRequest(sender: string, now: number): void {
     this.#sendIds(sender, this.#isLeaving ? [] : this.#deps.ids.takeSpares(1))
@@ -195,8 +195,8 @@ export class IdHandoff {
   // ---- leaving
 
   /**
-   * Must be called before this peer offers its tables to other members. Writer IDs that no member takes over stay with
-   * this peer, for its next start.
+   * Must be called before this peer hands off its tables to other members. Writer IDs that no member takes over stay
+   * with this peer, for its next start.
    */
   beginLeave(): void {
     this.#isLeaving = true

@@ -64,8 +64,8 @@ export class LogCopies {
   }
 
   /**
-   * Whether logs must keep their table records. A peer on an earlier release may still have those records, and wouldn't
-   * learn that they had been dropped.
+   * Whether logs must keep their table records. A peer on an earlier release might still have those records, and
+   * wouldn't learn that they had been dropped.
    */
   mustKeepRecords(now: number): boolean {
     const mayLive = (member: Member): boolean =>

@@ -22,8 +22,8 @@ const maxSourceTimeoutMs = 96_000
 /** The delay before retrying a table repair after the other peer responded that it was busy. */
 const busyRetryDelayMs = 100
 /**
- * The maximum number of queued repairs, one per peer. A repair from a leaving peer is always queued, because that peer
- * is waiting for confirmation.
+ * The maximum number of queued table repairs, one per peer. A table repair from a leaving peer is queued even beyond
+ * this limit, because that peer is waiting for confirmation.
  */
 const maxQueuedRepairs = 4
 const maxSilentSources = 64
@@ -50,8 +50,8 @@ export interface RepairOptions {
    */
   readonly bypassesLogs?: boolean
   /**
-   * Whether the other peer started this repair by offering its entries, in which case this peer needn't offer its own
-   * in return.
+   * Whether the other peer triggered this repair with an `offer` message, in which case this peer needn't send one in
+   * return.
    */
   readonly isOffered?: boolean
   /** Whether the other peer is leaving, and is waiting for this peer to confirm that it has received the entries. */
@@ -121,8 +121,8 @@ export interface TableRepairReceiverDeps {
 }
 
 /**
- * Fetches missing table entries from other peers, which are called sources. It uses one source at a time, since a
- * second would send the same entries.
+ * The receiving side of table repair, which fetches missing table entries from other peers (sources). It uses one
+ * source at a time, since a second would send the same entries.
  */
 export class TableRepairReceiver {
   /** The peers that were asked for table entries, and have neither sent any nor reported a matching checksum since. */

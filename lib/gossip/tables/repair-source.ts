@@ -18,11 +18,11 @@ import { bucketCount, BucketSet } from './checksums.js'
 
 /** The maximum accepted size of a repair request, which lists the hashes (fingerprints) of the requester's entries. */
 const maxFingerprintListBytes = 16 << 20
-/** A repair that makes no progress for this long is assumed to have lost its receiver. */
+/** A table repair that makes no progress for this long is assumed to have lost its receiver. */
 const repairIdleTimeoutMs = 30_000
 /**
- * Repairs do a limited number of steps of work at a time, so that they don't block the event loop. One step scans
- * `rowsPerStep` rows, or sends `bytesPerStep` bytes.
+ * Table repairs do a limited number of steps of work at a time, so that they don't block the event loop. One step scans
+ * `rowsPerStep` table entries, or sends `bytesPerStep` bytes.
  */
 const rowsPerStep = 8
 const bytesPerStep = 128
@@ -36,7 +36,7 @@ interface Repair {
   entries: EntryWriter | undefined
   backlogBytes: number
   activeAt: number
-  /** Whether a task to send its next part is queued in `#slices`. */
+  /** Whether a task to send the repair's next message is queued in `#slices`. */
   isScheduled: boolean
 }
 
@@ -49,8 +49,8 @@ export class TableRepairSource {
   readonly #repairs = new Map<string, Repair>()
   readonly #writer = new Writer()
   /**
-   * The task queue for repairs. It is separate from the store's, where a repair could wait behind a large removal until
-   * its receiver timed out.
+   * The task queue for sending table entries to other peers. It is separate from the store's queue, because a large
+   * removal in that queue could delay a response until the requesting peer timed out.
    */
   readonly #slices = new Slices()
   #now = 0
@@ -137,7 +137,7 @@ export class TableRepairSource {
     this.#schedule(repair)
   }
 
-  /** Schedules each part as a separate task, so that repairs for different peers are interleaved. */
+  /** Schedules each message as a separate task, so that table repairs for different peers are interleaved. */
   #schedule(repair: Repair): void {
     if (repair.isScheduled || !this.#canSend(repair)) return
     repair.isScheduled = true

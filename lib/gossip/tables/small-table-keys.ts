@@ -30,7 +30,10 @@ export class RowPool extends RowColumns {
   size = 0
   changesUntilCheck = 0
 
-  /** Whether a new pool would need less than a third as many rows. */
+  /**
+   * Whether more than two thirds of the rows have no key, by a margin of `minAbandonedRows`, so that a new pool is
+   * worthwhile.
+   */
   get isFragmented(): boolean {
     return this.rowCount > 3 * this.size + thresholds.minAbandonedRows
   }

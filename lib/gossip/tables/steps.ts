@@ -48,8 +48,8 @@ export const Scope = { outsideLogs: 0, buckets: 1, all: 2 } as const
 export const firstResponseBytes = 64 << 10
 
 /**
- * The maximum size of one part of a table repair batch. It is below the lowest allowed `maxFrameBytes`, and frames of
- * this size stay in order.
+ * The maximum number of bytes of a table repair batch that one message (part) carries. It is below the lowest allowed
+ * `maxFrameBytes`, and frames of this size stay in order.
  */
 export const maxPartBytes = 60 << 10
 
@@ -61,7 +61,7 @@ export function startRepairMessage(outbox: Outbox, step: Step, number: number): 
   return writer
 }
 
-/** Sends table repair batches of any size, split into numbered parts. */
+/** Sends table repair batches of any size, split into numbered messages (parts). */
 export class RepairBatchSender {
   readonly #outbox: Outbox
   readonly #to: string

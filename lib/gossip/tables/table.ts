@@ -80,7 +80,7 @@ export interface TableDeps {
 export class Table implements TimerOwner {
   /** The prefix of the table's keys in a log: a NUL, a letter for its kind, its name, a NUL. */
   readonly prefix: string
-  /** Maps keys to row numbers. Only the table may modify it. */
+  /** Maps keys to row numbers. Other classes must not modify it. */
   index: SmallTableKeys | KeyIndex
   /** Number of keys with a value. */
   size = 0
@@ -150,7 +150,7 @@ export class Table implements TimerOwner {
     return row >= 0 && this.#hasValue(row, now) ? this.at(row) : undefined
   }
 
-  /** The keys that have a value. As with a Map, the table may be modified during iteration. */
+  /** The keys that have a value. As with a Map, the table can be modified during iteration. */
   *keys(now: number): IterableIterator<string> {
     for (const row of this.rows()) if (this.#hasValue(row, now)) yield this.keyAt(row)
   }
@@ -232,7 +232,7 @@ export class Table implements TimerOwner {
 
   // ---- writing
 
-  /** Stores a write unless its key has a later one. Returns whether it did. */
+  /** Stores a write if it wins over the key's current write, or if the key is new. Returns whether it did. */
   merge(given: Write, now: number): boolean {
     if (given.deadline <= now && this.#getStateOfWrite(given) === State.value) {
       return !this.#treatsDeletionsAsValues && this.#merge(this.#toExpiryDeletion(given))

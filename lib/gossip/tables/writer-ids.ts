@@ -79,7 +79,7 @@ export class WriterIds {
 
   /**
    * Called when the peer has joined. Switches to an unused (spare) writer ID, if there is one. Using it any earlier
-   * would be unsafe: the peer may not know yet that the ID's counter shares have been deleted, and an increment would
+   * would be unsafe: the peer might not know yet that the ID's counter shares have been deleted, and an increment would
    * bring them back.
    */
   onJoined(): void {

@@ -16,7 +16,10 @@ export class OutOfOrderSections {
   #sections: BufferedSection[] = []
   #bytes = 0
 
-  /** Buffers a copy of a section, and evicts the oldest ones if the buffer is full. */
+  /**
+   * Buffers a copy of a section, and evicts the oldest ones if the buffer is full. Ignores a section that is larger
+   * than a quarter of `maxParkedBytes`.
+   */
   add(section: BufferedSection): void {
     const { maxParkedSections: maxParked, maxParkedBytes } = thresholds
     if (section.bytes.length > maxParkedBytes / 4) return void thresholdHits.maxParkedBytes++

@@ -160,7 +160,7 @@ export function readProof(reader: Reader, record: ReceivedRecord, proofs: EntryP
   return proofs.read(reader, fields, reader.source, start, start + length)
 }
 
-/** Skips the records of a delta. They are still decoded to validate them, because a skipped record may be relayed. */
+/** Skips the records of a delta. They are still decoded to validate them, because a skipped record might be relayed. */
 export function skipRecords(
   reader: Reader,
   limits: Pick<EntryLimits, 'maxValueBytes'>,
@@ -174,7 +174,7 @@ export function skipRecords(
 }
 
 /**
- * Which entries a sender may replace with placeholders:
+ * Which entries a sender is allowed to replace with placeholders:
  * - `none`: no entries.
  * - `oversized`: entries that exceed this peer's size limits.
  * - `any`: oversized entries, and entries whose values the sender doesn't have.

@@ -116,7 +116,7 @@ export class LiveClient {
     }
     const search = this.#search
     const patch = search && (yield* search.flush())
-    // The client may have disconnected or replaced its search in the meantime.
+    // The client might have disconnected or replaced its search in the meantime.
     if (!this.#isOpen) return
     const keys = search === this.#search ? patch : undefined
     const stream = this.#filter?.flush()

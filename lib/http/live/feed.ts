@@ -45,7 +45,7 @@ export interface LiveFeedDeps {
 /**
  * The WebSocket feed at `/live`, whose messages are defined in `protocol.ts`. On each periodic update (a tick), it
  * reads the peer's state once, then updates each client in separate event loop iterations. While there are no clients,
- * it only takes a metrics sample every two seconds.
+ * it only takes a metrics sample and collects membership messages, every two seconds.
  */
 export class LiveFeed {
   readonly #deps: LiveFeedDeps
@@ -267,15 +267,18 @@ export class LiveFeed {
     const { port } = this.#deps
     this.#cancelSample = port.clock.after(sampleIntervalMs, () => {
       this.#pendingSample = this.#history.sample()
-      // Collect membership messages even without clients, because the peer that reported a suspicion may be gone, along
-      // with its log, by the time a client connects.
+      // Collect membership messages even without clients, because the peer that reported a suspicion might be gone,
+      // along with its log, by the time a client connects.
       if (this.#clients.size === 0) this.#membershipUpdates.update(port.state.membershipMessages())
       this.#scheduleSample()
     })
   }
 }
 
-/** Returns whether a client has write access. Throws if it doesn't have read access, or if its token is wrong. */
+/**
+ * Returns whether a client has write access. Throws if the client doesn't have read access, or if `token` differs from
+ * the peer's configured token.
+ */
 function authorizeClient(guard: Guard, request: IncomingMessage, token: string | undefined): boolean {
   const isGiven = token !== undefined && guard.writeAccess === 'token'
   if (isGiven) guard.checkToken(token, { writes: true })

@@ -57,7 +57,7 @@ export class KeyCounts {
   }
 
   /**
-   * Returns the number of keys that a peer has, which may be slightly out of date, or null if the first count hasn't
+   * Returns the number of keys that a peer has, which can be slightly out of date, or null if the first count hasn't
    * finished. A change in `incarnation`, `version` or `bytes` triggers a recount. `bytes`, the total size of the peer's
    * keys, is needed because an expiry doesn't change the log version.
    */
@@ -84,7 +84,10 @@ export class KeyCounts {
     return partial.keys
   }
 
-  /** Continues counting a peer's keys until this tick's scan budget runs out. Returns whether the count is complete. */
+  /**
+   * Continues counting a peer's keys until it reaches the per-peer or total scan limit for this tick. Returns whether
+   * the count is complete.
+   */
   #continueCount(partial: PartialCount): boolean {
     for (const end = Math.max(0, this.#remainingScanBudget - maxScanCostPerPeer); this.#remainingScanBudget > end;) {
       const { done, value } = partial.entries.next()

@@ -9,7 +9,7 @@ import { maxSearchRows, type KeyRow, type KeysPatch, type KeyQuery } from './pro
 /** Maximum work per event loop iteration, in units where comparing one short key costs 1. */
 const maxCostPerStep = 5_000
 /**
- * The cost of visiting a peer, map or presence list, counted against `maxCostPerStep`. It adds up, because an app may
+ * The cost of visiting a peer, map or presence list, counted against `maxCostPerStep`. It adds up, because an app can
  * have many presence lists, such as one per room.
  */
 const ownerScanCost = 8
@@ -18,7 +18,8 @@ const ownerScanCost = 8
  */
 const rowBuildCost = 100
 /**
- * Number of event loop iterations spent searching per feed update (tick). A longer search continues in the next tick.
+ * Maximum number of event loop iterations spent scanning keys per feed update (tick). A longer search continues in the
+ * next tick.
  */
 const stepsPerTick = 4
 const maxChangesPerTick = 200
@@ -62,7 +63,10 @@ export class KeySearch {
   /** The number of matches that the search found, plus the number of keys set since then. */
   #matchCountUpperBound = 0
   #activeRecount: Generator<void, number, undefined> | undefined
-  /** Whether keys have changed since the last count started. */
+  /**
+   * Whether the matches need recounting, because keys have changed since the last count started and there might be more
+   * than `maxSearchRows` matches.
+   */
   #isCountStale = false
 
   constructor(port: PeerPort, want: KeyQuery) {

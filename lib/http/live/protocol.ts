@@ -4,8 +4,8 @@
  *
  * 1. The client connects to `ws://peer/live`, optionally with the subprotocol {@link liveProtocol}, and sends `hello`.
  * 2. The peer responds with a `snapshot` of all tables.
- * 3. It then sends changes as a `delta`, at most once per {@link tickIntervalMs}. A value that changed several times is
- *    only sent once.
+ * 3. It then sends changes as `delta` messages, batched every {@link tickIntervalMs}. A value that changed several
+ *    times is only sent once.
  * 4. The client can send `want` to start a key search or subscribe to the activity stream.
  *
  * Nothing is sent to a slow client while its backlog is large. Once it catches up, it gets a snapshot instead of the
@@ -256,7 +256,7 @@ export interface PeerRow {
   readonly phi: number | null
   /** When the peer's connection became unresponsive, or null if it is responsive. */
   readonly muteSince: number | null
-  /** How much of this peer's log the serving peer has replicated, as a log version. */
+  /** How much of this peer's log the feed's sender has replicated, as a log version. */
   readonly version: number
   /** Number of keys. Null if they have not been counted yet. */
   readonly keys: number | null
@@ -306,7 +306,7 @@ export interface WorkerRow {
   readonly concurrency: number
   /** The load that the peer reports, formatted as a string. */
   readonly load: string
-  /** Number of running and waiting calls across all of the peer's services. */
+  /** Estimated number of running and waiting calls across all of the peer's services. */
   readonly inflight: number
   /**
    * Number of running calls to this service. This field and the following ones are null if the peer doesn't report
@@ -350,7 +350,10 @@ export interface AppRow {
   /** Whether the app is supposed to be running in the cluster. */
   readonly isWanted: boolean
   readonly state: string
-  /** The deployed version, or null if the app was loaded from the peer's local directory. */
+  /**
+   * The deployed version. Null if the app was loaded from the peer's local directory, or if no version has been
+   * reported.
+   */
   readonly version: number | null
   /** The last error. Empty if there is none. */
   readonly error: string
@@ -374,13 +377,13 @@ export interface QueueRow {
   readonly isPaused: boolean
   /** Maximum number of jobs started per second, or null if there is no limit. */
   readonly perSecond: number | null
-  /** Comma-separated list of peers that serve this job name from a different queue. Usually empty. */
+  /** Comma-separated names of up to ten peers that serve this job name from a different queue. Usually empty. */
   readonly otherQueues?: string
   /** Number of live peers that process these jobs. Releases up to 1.3.0 omit this field and the following ones. */
   readonly workerCount?: number
   /** Comma-separated names of the first ten workers. */
   readonly workerNames?: string
-  /** Whether jobs are waiting but have no worker. */
+  /** Whether jobs are waiting but have no worker. False while the job name is paused. */
   readonly isUnserved?: boolean
   /** When the oldest waiting job became due. Null if no job is waiting or the engine doesn't report it. */
   readonly oldestDueAt?: number | null
@@ -443,7 +446,7 @@ export interface KeysPatch {
     /** The total number of matching keys, which can exceed the number of rows. */
     readonly count: number
   }
-  /** The total number of matching keys, recounted after changes. Only sent if the result may be truncated. */
+  /** The total number of matching keys, recounted after changes. Only sent if the result might be truncated. */
   readonly count?: number
   readonly set?: readonly KeyRow[]
   readonly gone?: readonly { readonly peer: string; readonly key: string }[]
@@ -462,11 +465,14 @@ export interface ActivityEntry {
   /** When the peer observed the activity. */
   readonly at: number
   readonly kind: ActivityKind
-  /** The peer that sent the event, that owns the key, or that the membership message is about. */
+  /**
+   * The peer that the entry is about, such as the sender of an event, the owner of a key or the subject of a membership
+   * message.
+   */
   readonly peer: string
   /**
-   * The event name or key. If `kind` is `peer`, this is the peer's state change. If `kind` is `rumour` (a membership
-   * message), it is the reported state: `suspect`, `dead` or `alive`.
+   * The event name or key. For other kinds of entries, this is the peer's state change (`peer`), the state reported in
+   * a membership message (`rumour`), the number of lost events (`missed`) or the reason (`rejected`).
    */
   readonly name: string
   /**

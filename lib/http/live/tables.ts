@@ -25,10 +25,10 @@ import { FeedTable } from './table.js'
 /** Maximum length of a string that a peer reports about itself, such as its metadata or tags. */
 const maxTextLength = 300
 
-/** Row limit for the `shared` table, because an app may have many rooms, each with its own presence list. */
+/** Row limit for the `shared` table, because an app can have many rooms, each with its own presence list. */
 const maxSharedRows = 500
 
-/** Row limit for the `problems` table, because every peer in a large cluster may report the same problem. */
+/** Row limit for the `problems` table, because every peer in a large cluster can report the same problem. */
 const maxProblemRows = 200
 
 const unknownEntityStats = { open: null, waiting: null, listeners: null, shards: null }
@@ -81,7 +81,7 @@ export class LiveTables {
   }
 
   /**
-   * Reads the peer's state and returns the changes to the tables. It may yield to the event loop, but all tables are
+   * Reads the peer's state and returns the changes to the tables. It can yield to the event loop, but all tables are
    * updated together after the last yield.
    */
   *update(): Generator<undefined, NonNullable<LiveDelta['tables']>> {

@@ -7,7 +7,7 @@ import { type Exchange, parseInteger } from '../exchange.js'
 import type { Route } from '../routes.js'
 
 /**
- * Routes for the stored state of entities. Keys and state may be confidential, so even reading requires write access.
+ * Routes for the stored state of entities. Keys and state can be confidential, so even reading requires write access.
  */
 export function entityRoutes(work: Dispatcher): Route[] {
   /**

@@ -22,7 +22,9 @@ import type { Route } from '../routes.js'
 
 const maxTimeoutMs = 86_400_000
 const selectionStrategies = ['p2c', 'least-loaded', 'random', 'round-robin', 'all'] as const
-/** The custom headers of this API. Any other header with the same prefix causes a warning, because it may be a typo. */
+/**
+ * The custom headers of this API. Any other header with the same prefix causes a warning, because it might be a typo.
+ */
 const apiHeaders = ['Timeout-Ms', 'Target', 'Tags', 'Select', 'Idempotent', 'Durable', 'Delay-Ms', 'Attempts'].map(
   (name) => `X-Telepathine-${name}`,
 )
@@ -52,7 +54,7 @@ export type IsTemporarilyUnavailable = (service: string, target: string | undefi
 
 /**
  * Routes that call services. The client gets a single result, or a stream if it accepts NDJSON or server-sent events.
- * If the client disconnects, its task is cancelled.
+ * If the client disconnects while it is waiting for the result, its task is cancelled.
  */
 export function jobRoutes(
   work: Dispatcher,
@@ -213,8 +215,8 @@ function toStreamMessage({ peer, value, error }: GatherOutcome): object {
 }
 
 /**
- * Responds with a stream. An error before the first value sets the HTTP status, whereas a later error is reported in
- * the last message.
+ * Responds with a stream. An error sets the HTTP status if it occurs before the first value and within
+ * `firstValueTimeoutMs`. A later error is reported in the last message.
  */
 async function respondWithStream(task: Task, exchange: Exchange): Promise<void> {
   const messages = task.streamMessages(exchange.signal)

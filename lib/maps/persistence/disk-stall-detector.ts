@@ -56,8 +56,8 @@ export class DiskStallDetector {
     let checkedAt = process.uptime()
     const check = (): void => {
       cancel = this.#clock.after(stallCheckIntervalMs, check)
-      // Ignore this check if too little real time has passed. A test can advance fake timers by minutes while a healthy
-      // disk is busy, but they don't affect `process.uptime()`.
+      // Ignore this check if too little real time has passed, because a test can advance fake timers by minutes while a
+      // healthy disk is busy. Fake timers don't affect `process.uptime()`.
       if (this.#clock === systemClock && (process.uptime() - checkedAt) * 1_000 < stallCheckIntervalMs / 2) return
       checkedAt = process.uptime()
       // Count the checks instead of measuring elapsed time, so that a blocked event loop doesn't look like a stalled

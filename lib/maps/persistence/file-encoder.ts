@@ -28,7 +28,9 @@ export class FileEncoder {
     return this.#encodeChunks(allRows(this.#peer.gossip.tables), { complete: true })
   }
 
-  /** Encodes the changed rows. Yields a frame even if there are none, to record that the peer is still running. */
+  /**
+   * Encodes the changed table entries. Yields a frame even if there are none, to record that the peer is still running.
+   */
   encodeChanges(rows: RowsByTable): Iterable<Uint8Array> {
     return this.#encodeChunks(rows, {})
   }
@@ -70,8 +72,9 @@ export class FileEncoder {
 }
 
 /**
- * Yields the rows of all maps and counters. Tables and keys that are added during iteration are skipped, so that a
- * snapshot finishes no matter how fast the application writes.
+ * Yields each map and counter with the row numbers of its entries. It skips tables that are added during iteration, and
+ * keys that are added to a table after its iteration has started, so that a snapshot finishes no matter how fast the
+ * application writes.
  */
 function* allRows(store: TableStore): RowsByTable {
   for (const table of Array.from(store.all())) {

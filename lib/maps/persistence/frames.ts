@@ -96,7 +96,7 @@ export class FrameScanner {
   }
 
   /**
-   * Returns the intact frames in the next chunk of the file. They may have been written in another format version, so
+   * Returns the intact frames in the next chunk of the file. They might have been written in another format version, so
    * call `checkFormat` before using their metadata.
    */
   scan(chunk: Uint8Array): Frame[] {

@@ -6,7 +6,10 @@ import type { Table } from '../../gossip/tables/table.js'
 /** Once this fraction of the data has changed, writing a snapshot costs about as much as looking up each key. */
 const snapshotThresholdFraction = 1 / 4
 
-/** Tables, each with the rows to save. A row number is valid only until the next write or event loop iteration. */
+/**
+ * Tables, each with the row numbers of the entries to save. A row number is valid only until the next write or event
+ * loop iteration.
+ */
 export type RowsByTable = Iterable<readonly [Table, Iterable<number>]>
 
 /**

@@ -370,8 +370,8 @@ export class Agent {
   }
 
   /**
-   * Serves a queued request. An exception thrown by the action is stored as the outcome, whereas other errors cause a
-   * retry.
+   * Serves a queued request. A `TelepathineError` is rethrown, so that the queue can retry the job, even if the action
+   * threw it. Any other exception is stored as the outcome.
    */
   async #serveQueued(input: unknown, call: Call): Promise<unknown> {
     const { identity } = this

@@ -86,7 +86,7 @@ export class Announcements {
     on('stop', (subscriber) => subscriber.onStop())
   }
 
-  /** Calls `call` for each subscriber. Iterates over a copy, because a handler may add or remove subscribers. */
+  /** Calls `call` for each subscriber. Iterates over a copy, because a handler can add or remove subscribers. */
   #notifyAll(call: (subscriber: AnnouncementHandlers) => void): void {
     for (const subscriber of Array.from(this.#subscribers)) call(subscriber)
   }

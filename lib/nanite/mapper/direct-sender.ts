@@ -29,7 +29,7 @@ export interface DirectSenderDeps {
   readonly pushes: Dispatcher
   /** Called when a request has failed on an agent. */
   onFailure(outgoing: OutgoingRequest, agent: string, failure: DeliveryFailure): void
-  /** Called when the single agent selected for a request didn't start it, and no other agent is reachable. */
+  /** Called when a request for a single agent was never run by that agent, and no other agent is reachable. */
   onUnreachable(outgoing: OutgoingRequest, agent: string, failure: DeliveryFailure): void
   /**
    * Called when an agent fails to finish a push that it had accepted. Returns a new pending request, so that the push

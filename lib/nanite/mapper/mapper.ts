@@ -39,7 +39,10 @@ export interface MapperCallbacks {
   register?: ((identity: string, mapper: Mapper) => unknown) | undefined
   /** Called when an agent stops. */
   unregister?: ((identity: string, mapper: Mapper) => unknown) | undefined
-  /** Called when an agent fails or stops responding, and is no longer selected. Return `false` to keep it listed. */
+  /**
+   * Called when an agent fails or stops responding. The agent is no longer selected or returned by
+   * {@link Mapper.agents}, even if you return `false`, which only keeps it in the mapper's internal registry.
+   */
   timeout?: ((identity: string, mapper: Mapper) => unknown) | undefined
 }
 
@@ -76,7 +79,7 @@ export interface MapperOptions {
   callbacks?: MapperCallbacks | undefined
 }
 
-/** Maximum size of an encoded request, which is the same as for a dispatcher's calls. */
+/** Maximum size of an encoded request, which is the same as the default limit for a dispatcher's calls. */
 const maxRequestBytes = 64 << 20
 
 const mapperStoppedFailure: DeliveryFailure = { code: 'ERR_STOPPED', message: 'the mapper was stopped' }
@@ -400,7 +403,7 @@ export class Mapper {
     return true
   }
 
-  /** Handles a request that the selected agent didn't start, when no other agent is reachable. */
+  /** Handles a request that was never run by the selected agent, when no other agent is reachable. */
   #handleUnreachable(outgoing: OutgoingRequest, agent: string, failure: DeliveryFailure): void {
     const { job, settings, hasCallback, isPush } = outgoing
     if (!settings.offlineFailsafe) {
@@ -468,7 +471,9 @@ export class Mapper {
     }
   }
 
-  /** Creates an unguessable token. In a simulation, it is derived from the seed, so that runs are reproducible. */
+  /**
+   * Creates an unguessable token. In a simulation, it is derived from the random seed, so that runs are reproducible.
+   */
   #createToken(): string {
     if (this.#port.isReal) return randomBytes(16).toString('hex')
     return Array.from({ length: 4 }, () =>

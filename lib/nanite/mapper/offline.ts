@@ -1,7 +1,7 @@
 import { TelepathineError } from '../../common/errors.js'
 import { setLongTimeout, type Clock } from '../../common/time/clock.js'
 
-/** Maximum number of waiting items. Additional ones are rejected. */
+/** Once this many items are waiting, `checkCapacity` rejects new requests. */
 const maxWaitingItems = 10_000
 
 /**

@@ -44,8 +44,8 @@ export class AgentSelector {
 }
 
 /**
- * Calls a custom selector function with a copy of the candidate list, which it may modify. Any agents it returns that
- * aren't candidates are ignored.
+ * Calls a custom selector function with a copy of the candidate list, which the function can modify. Any agents it
+ * returns that aren't candidates are ignored.
  */
 function applySelector(selector: Selector, type: string, candidates: readonly KnownAgent[]): readonly KnownAgent[] {
   const result = selector([...candidates], type) ?? []

@@ -18,8 +18,8 @@ type HostCallback = (error: NodeJS.ErrnoException | null, addresses: readonly Lo
  */
 const minRetryDelayMs = 500
 /**
- * The maximum retry delay after a failed lookup. It must be well below 5 s, because a seed that restarts behind a
- * hostname waits only that long for other peers to connect.
+ * The cap on the doubling retry delay, which is exceeded only if the failed lookup itself took longer. It must be well
+ * below 5 s, because a seed that restarts behind a hostname waits only that long for other peers to connect.
  */
 const maxRetryDelayMs = 1_500
 /** A lookup that takes longer than this to fail is considered slow. */
@@ -56,8 +56,9 @@ export class HostResolver {
   }
 
   /**
-   * Looks up the addresses of a hostname. The callback runs synchronously if the cached result is at most `maxAgeMs`
-   * old. It receives an error if `maxWaiting` callers are already waiting for the same name.
+   * Looks up the addresses of a hostname. If a lookup of that name is in flight, the callback waits for it, or receives
+   * an error if `maxWaiting` callers are already waiting. Otherwise, it runs synchronously if the cached addresses are
+   * at most `maxAgeMs` old, or if a failed lookup can't be retried yet.
    */
   find(host: string, maxAgeMs: number, maxWaiting: number, callback: HostCallback): void {
     const entry = this.#entries.get(host) ?? this.#addEntry(host)

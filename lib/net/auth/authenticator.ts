@@ -14,7 +14,7 @@ export interface Authenticator {
    */
   dial(where: TcpNetConnectOpts): TLSSocket
   /**
-   * Whether a ClientHello may be from a peer, on a port that is shared with other TLS clients. See `sniffSharedPort`.
+   * Whether a ClientHello might be from a peer, on a port that is shared with other TLS clients. See `sniffSharedPort`.
    */
   readonly isPeerHello: (hello: Uint8Array) => boolean | undefined
   /** Starts the server side of the handshake. Any bytes already read must have been put back with `unshift`. */

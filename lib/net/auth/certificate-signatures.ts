@@ -11,7 +11,7 @@ import { parseAddress } from '../address/address.js'
 import { type Certificates, isValidForHost } from './certificates.js'
 import { maxIntermediates, isValidAt, findCertificationPath, countTlsRoles } from './chain.js'
 
-/** An incarnation may start this long before its certificate becomes valid, to allow for clock skew. */
+/** An incarnation is allowed to start this long before its certificate becomes valid, to allow for clock skew. */
 const clockSkewAllowanceMs = 24 * 3_600_000
 /** Up to this total length, concatenating two parts is cheaper than hashing them incrementally. */
 const maxConcatBytes = 4_096
@@ -32,7 +32,7 @@ export class CertificateSignatures implements SignatureProvider {
 
   /**
    * Returns a signature verifier for a peer, or undefined if its certificate isn't trusted. The certificate must have
-   * been valid when the incarnation started, but may expire or be replaced later.
+   * been valid when the incarnation started, but can expire or be replaced later.
    */
   trust(certificate: Uint8Array, name: string, incarnation: number): Verifier | undefined {
     try {

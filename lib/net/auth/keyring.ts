@@ -13,7 +13,7 @@ export interface NetworkKey {
   readonly connections: KeyObject
 }
 
-/** Quotes and other characters that files, shells and editors may add around a key, as `[prefix, suffix]` pairs. */
+/** Quotes and other characters that files, shells and editors can add around a key, as `[prefix, suffix]` pairs. */
 const quotePairs = [
   ['', ''],
   ['"', '"'],
@@ -29,7 +29,7 @@ const lineEndings = ['', '\n', '\r\n', '\r', ' ']
  * accidentally share a key still can't communicate.
  *
  * For backward compatibility, encryption uses a key exactly as given, including any line break. Decryption also accepts
- * keys that differ only in surrounding quotes or whitespace.
+ * keys that differ only in surrounding quotes, a byte order mark, or a trailing line break or space.
  */
 export class Keyring {
   readonly #cluster: string

@@ -4,7 +4,7 @@
  */
 const windowWords = 32
 const windowBits = windowWords * 32
-/** How far a sequence number may trail the highest one seen, because datagrams can be reordered. */
+/** How far a sequence number can trail the highest one seen, because datagrams can be reordered. */
 const windowLength = windowBits - 32
 
 /**
@@ -23,8 +23,9 @@ interface SlidingWindow {
 /**
  * Accepts each of a sender's sequence numbers only once, using IPsec's sliding window (RFC 6479).
  *
- * A sender's window is evicted after the sender has been silent for between one and two times `rotationIntervalMs`. To
- * prevent replays after that, the caller must also reject datagrams whose timestamps are too old.
+ * A sender's window is evicted at the second rotation after its last datagram, so it is kept for at least
+ * `rotationIntervalMs` unless `maxSenders` is reached. To prevent replays after that, the caller must also reject
+ * datagrams whose timestamps are too old.
  */
 export class ReplayFilter {
   readonly #rotationIntervalMs: number

@@ -85,7 +85,7 @@ export class Acceptor {
 
   /**
    * Detects the protocol on a port that is shared with the user's server. Only peers count toward the connection
-   * limits, because that server may have many clients, and they may stay silent for a long time.
+   * limits, because that server can have many clients, which can stay silent for a long time.
    */
   #detectOnSharedPort(socket: Socket, server: PortServer): void {
     const isPeer = (hello: Uint8Array) => (this.#authenticator?.isPeerHello ?? offersNetworkKey)(hello)
@@ -160,7 +160,7 @@ export class Acceptor {
   }
 
   /**
-   * Closes the connections that haven't reached a handler yet. On a shared port, any that may be from clients are
+   * Closes the connections that haven't reached a handler yet. On a shared port, any that might be from clients are
    * passed to the user's server instead.
    */
   close(): void {

@@ -66,7 +66,7 @@ const closeDetectionIterations = 3
 const progressWindowMs = 5_000
 
 /**
- * A connection that has sent at least this many bytes may have a request queued behind an upload, so a slow response
+ * A connection that has sent at least this many bytes might have a request queued behind an upload, so a slow response
  * doesn't show that it is failing. A smaller upload causes little delay, even on a slow link.
  */
 const largeUploadBytes = 32 << 10
@@ -311,8 +311,9 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
   }
 
   /**
-   * Whether to bypass the input time budget for a connection. After a stall, all pending input is read immediately,
-   * because heartbeats or the end of the stream may be queued behind it.
+   * Whether to bypass the input time budget for a connection. After a stall, the pending input of a stable connection
+   * (see `minStableConnectionMs`) is read immediately, because heartbeats or the end of the stream might be queued
+   * behind it.
    */
   #isRecoveringFromStall({ link }: PeerConnection): boolean {
     return (
@@ -560,7 +561,10 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     if (link.hasDrained()) this.#options.handlers.drained(link.name)
   }
 
-  /** Redials immediately after the first failure, and then with exponential backoff. */
+  /**
+   * Redials immediately if a stable connection, or the first one, has closed. After a failed dial or another
+   * short-lived connection, redials with exponential backoff.
+   */
   #redial(link: PeerLink): void {
     const failures = link.consecutiveFailures++
     if (failures === 0) return this.#dial(link)

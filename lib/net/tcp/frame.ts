@@ -110,9 +110,9 @@ export function encodeChunks(chunks: readonly FrameChunk[]): Uint8Array[] {
  * because a view keeps the whole read in memory.
  */
 export class FrameDecoder {
-  /** The maximum size of a frame, in bytes. It may be changed between `push` calls. */
+  /** The maximum size of a frame, in bytes. It can be changed between `push` calls. */
   maxFrameBytes: number
-  /** Whether compressed chunks are accepted. May change between chunks. */
+  /** Whether compressed chunks are accepted. It can be changed between chunks. */
   allowsCompression = false
   /** Complete chunks decoded so far. */
   decodedChunks = 0

@@ -41,8 +41,8 @@ const budgetOverrunFactor = 2
 
 /**
  * Limits the time spent processing input in one event loop iteration, in which Node.js would otherwise read up to 2 MiB
- * per connection. Every connection is still read in every iteration, so a flood on one doesn't delay heartbeats on
- * another.
+ * per connection. Each connection still gets at least one read before it is paused, so a flood on one doesn't delay
+ * heartbeats on another.
  */
 export class InputLimit {
   readonly #baseBudgetMs: number

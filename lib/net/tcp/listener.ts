@@ -23,7 +23,7 @@ export async function closeWhenQuiet(server: Server): Promise<void> {
   let accepted = 0
   server.on('connection', () => accepted++)
   const until = performance.now() + maxQuietWaitMs
-  // Skip the current iteration, because it may not include a complete poll for connections.
+  // Skip the current iteration, because it might not include a complete poll for connections.
   await nextTurn()
   while (server.listening) {
     const [before, startedAt] = [accepted, performance.now()]

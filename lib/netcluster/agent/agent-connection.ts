@@ -20,7 +20,10 @@ const log = createDebug('telepathine:netcluster')
 export const protocol = 1
 /** How long to wait for an agent's `hello` frame after it connects. */
 const helloTimeoutMs = 5_000
-/** The server stops reading from an agent while more than this many bytes from that agent are unacknowledged. */
+/**
+ * The server stops reading from an agent once more than this many bytes from that agent are unacknowledged. It resumes
+ * when the number falls to half of this limit.
+ */
 const maxUnackedBytes = 1024 * 1024
 /** An agent that reads nothing for this long is considered stalled, and no longer applies backpressure to others. */
 const stallTimeoutMs = 1_000

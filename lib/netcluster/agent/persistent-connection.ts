@@ -20,14 +20,17 @@ const maxRetryDelayMs = 250
  * reconnect, and would miss anything sent before then.
  */
 const postReconnectSendDelayMs = 2 * maxRetryDelayMs
-/** How long the server can be down before the agent reports a warning. A shorter outage may just be a restart. */
+/** How long the server can be down before the agent reports a warning. A shorter outage might just be a restart. */
 const serverDownWarningDelayMs = 3_000
 /**
  * Maximum number of bytes sent to the server but not yet acknowledged. If the server dies, there is no way to know
  * whether they were delivered.
  */
 const maxUnackedBytes = 1024 * 1024
-/** The backlog size, in bytes, above which the sender should pause. */
+/**
+ * The backlog size, in bytes, above which the sender should pause. Half of `maxBufferBytes` is used instead if that is
+ * lower.
+ */
 const highWaterBytes = 1024 * 1024
 /** How long `close` waits for acknowledgments. */
 const closeTimeoutMs = 2_000
@@ -40,7 +43,7 @@ export interface PersistentConnectionHandlers {
   onMessage(frame: Uint8Array): void
   /** Called when the connection has closed. */
   onDisconnect(): void
-  /** Called with messages that may not have been delivered. */
+  /** Called with messages that might not have been delivered. */
   onUndelivered(frames: readonly Uint8Array[]): void
   /** Called with the number of messages that the server dropped because this agent was too slow. */
   onMissed(messages: number): void

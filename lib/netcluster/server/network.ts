@@ -211,8 +211,9 @@ export class ServerNetwork implements BatchTarget {
   }
 
   /**
-   * Handles another server's published session. If the session is new, starts tracking that server and sends it a
-   * welcome message. The other server accepts this server's messages from that point on.
+   * Handles the `ServerSession` that a remote server publishes to identify its current run. For a new run, starts
+   * tracking the remote server and sends it a welcome message. The recipient treats any batches that follow that
+   * message as new, rather than as replays.
    */
   #welcomeNewSession(name: string, session: unknown): void {
     if (!isServerSession(session) || this.#servers.get(name)?.session.id === session.id) return

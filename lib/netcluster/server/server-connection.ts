@@ -22,7 +22,10 @@ export interface ServerConnectionHandlers {
   onAcknowledged(messages: number): void
   /** Called with the number of messages that the server dropped because this agent was too slow. */
   onMissed(messages: number): void
-  /** Called when the server is shutting down. It hasn't accepted any of the unacknowledged messages. */
+  /**
+   * Called when the server is shutting down. The server has acknowledged every message that it accepted, so the
+   * remaining messages are safe to resend.
+   */
   onServerClosing(): void
   /** Called when the connection has closed. */
   onClose(): void

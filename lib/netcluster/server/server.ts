@@ -246,8 +246,8 @@ export class NCServer extends EventEmitter<NCServerEvents> {
   }
 
   /**
-   * Delivers messages from the network according to their channel's rules, but never to `control` or back to the
-   * network.
+   * Delivers messages from the network according to their channel's rules, but never back to the network. Messages that
+   * were emitted on a remote `control` channel are dropped.
    */
   #routeFromNetwork(messages: readonly Uint8Array[]): void {
     if (this.#settings?.dumpnet) printMessages(messages)

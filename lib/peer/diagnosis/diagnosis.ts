@@ -190,8 +190,8 @@ export class Diagnosis {
     const checks = this.#checks
     this.#scheduleCheck()
     if (inactiveMs >= stallThresholdMs) {
-      // After a stall, skip most checks, because they would mistake unread input for a network problem. If the process
-      // keeps stalling, it may never reach the `else` branch, so check for missed events here too.
+      // After a stall, skip most checks, because they would mistake unread input for a network problem. A process that
+      // keeps stalling might never reach the `else` branch, so check for missed events here too.
       if (problems.counts.stall > 0) checks?.missed.check()
       this.#reportStall(inactiveMs, now)
     } else {

@@ -2,9 +2,9 @@ import type { Finding, Problem } from '../health/problems.js'
 import type { CheckDeps } from './deps.js'
 
 /**
- * Determines why this peer missed events. They may have expired, or the sender may have dropped them because of
- * `maxEventBytes`, and the two cases look the same here. The report therefore waits for the next periodic check, by
- * which time a stall or a full log has been detected.
+ * Determines why this peer missed events. Either they expired, or the sender dropped them because of `maxEventBytes`,
+ * and the two cases look the same here. The report therefore waits for the next periodic check, by which time a stall
+ * or a full log has been detected.
  */
 export class MissedEventCheck {
   readonly #deps: CheckDeps

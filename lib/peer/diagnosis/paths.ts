@@ -26,7 +26,7 @@ const retryDelayMs = 4_000
 const observerProbeDelayMs = 10_000
 const maxProbes = 8
 
-/** Tracks the test connections to a live peer whose address may be wrong. */
+/** Tracks the test connections to a live peer whose address might be wrong. */
 interface AddressProbe {
   failures: number
   /** When the next dial is due, or Infinity while one is in flight. */
@@ -63,7 +63,7 @@ export class ConnectivityCheck {
     this.#hasDescriptorShortage = lacksDescriptors
   }
 
-  /** Starts testing a peer's address, if that peer is alive. */
+  /** Starts testing a peer's address, if that peer is alive and fewer than `maxProbes` addresses are being tested. */
   probe(peer: string): void {
     const { transport, clock } = this.#deps
     if (transport.reaches === undefined || this.#probes.has(peer) || this.#probes.size >= maxProbes) return
@@ -174,7 +174,7 @@ export class ConnectivityCheck {
 
   #isAlive(peer: string): boolean {
     const { view } = this.#deps
-    // A stopping peer may refuse connections on purpose.
+    // A stopping peer can refuse connections on purpose.
     return view.peer(peer)?.state === 'alive' && !view.hasClosedPort(peer)
   }
 }

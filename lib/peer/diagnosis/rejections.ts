@@ -4,7 +4,10 @@ import type { Finding, ProblemKind } from '../health/problems.js'
 import { blockedPortRemedy } from '../health/seed-rejections.js'
 import type { CheckDeps } from './deps.js'
 
-/** A rejection is reported once it has recurred for this long, because a killed peer can abort a handshake or two. */
+/**
+ * A rejection is reported once it has recurred for this long, because a killed peer can abort a handshake or two.
+ * Exceeded limits are reported immediately.
+ */
 const reportAfterMs = 3_000
 /** How long a rejection is remembered. A misconfigured peer retries sooner than this. */
 const problemTtlMs = 15_000

@@ -21,8 +21,8 @@ interface PendingTransfer {
  * Detects peers whose heartbeats arrive while their data doesn't, as happens with blocked TCP or a wrong MTU. The check
  * is passive and sends nothing.
  *
- * Log entries that were requested over UDP are always reported if they don't arrive. A request over TCP may be queued
- * behind a long upload, so its missing response is reported only if the connection has also failed.
+ * Missing log entries that were requested over UDP are reported regardless of the connection's state. A request over
+ * TCP might be queued behind a long upload, so its missing response is reported only if the connection has also failed.
  */
 export class StalledReplicationCheck {
   readonly #deps: CheckDeps
@@ -71,7 +71,7 @@ export class StalledReplicationCheck {
     transfer.silentMs += elapsedMs
     if (heartbeat !== transfer.lastHeartbeat) {
       // Count at most two heartbeat intervals, which is the normal gap between the heartbeats that an observer
-      // receives. A longer gap suggests that the other process was blocked.
+      // receives, plus one check interval. A longer gap suggests that the other process was blocked.
       transfer.stalledMs += Math.min(transfer.silentMs, 2 * view.config.heartbeatIntervalMs + elapsedMs)
       transfer.silentMs = 0
       transfer.lastHeartbeat = heartbeat

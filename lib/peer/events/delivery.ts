@@ -84,7 +84,7 @@ export class Delivery {
         : batch
     /**
      * Whether key updates can be skipped because they have no listeners. Recomputed after each delivery, because a
-     * handler may add a listener or stop the peer.
+     * handler can add a listener or stop the peer.
      */
     let ignoresKeys: boolean | undefined
     for (const notice of all) {

@@ -68,7 +68,7 @@ export class ListenerBranch {
   }
 
   /**
-   * Whether the event `family:name` may have a listener. If `name` is undefined, it checks all events that start with
+   * Whether the event `family:name` might have a listener. If `name` is undefined, it checks all events that start with
    * `family:`. False positives can occur.
    */
   mayMatch(family: string, name: string | undefined): boolean {
@@ -139,7 +139,7 @@ export class ListenerBranch {
 export function toPath(name: event | eventNS): Path {
   if (typeof name === 'symbol') return [name]
   if (typeof name === 'string') return name.split(':')
-  // JavaScript callers may also pass numbers as segments.
+  // JavaScript callers can also pass numbers as segments.
   return name.map((segment: event | number) => (typeof segment === 'symbol' ? segment : String(segment)))
 }
 

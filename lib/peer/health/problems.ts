@@ -8,7 +8,7 @@ import { formatReportSuffix, type Report, type ReportSink, formatReport, warnOnc
 export interface Logger {
   /** Called when a problem starts or something is lost. The message explains the cause and how to fix it. */
   warn(line: string): unknown
-  /** Called when a problem clears or the peer starts a new cluster. */
+  /** Called when a problem clears, and for informational messages, such as when the peer starts a new cluster. */
   info(line: string): unknown
 }
 
@@ -41,11 +41,11 @@ export interface Finding {
   readonly subject: string
   readonly cause: string
   readonly remedy: string
-  /** An error message, which is appended to the cause. It may be sensitive, so only the logger receives it. */
+  /** An error message, which is appended to the cause. It might be sensitive, so only the logger receives it. */
   readonly detail?: string
 }
 
-/** An active problem. `kind` is a plain string because other peers may report kinds from a newer release. */
+/** An active problem. `kind` is a plain string because other peers can report kinds from a newer release. */
 export interface Problem extends Omit<Finding, 'kind' | 'detail'> {
   readonly kind: string
   /** When the problem started, as Unix time in milliseconds. */
@@ -101,7 +101,7 @@ export class Problems implements ReportSink {
 
   /**
    * Activates a problem and logs it, or extends it if it is already active. It clears unless it is reported again
-   * within `ttlMs`.
+   * within `ttlMs`. A new problem is ignored if its kind already has `maxProblemsPerKind` active problems.
    */
   report(finding: Finding, ttlMs = defaultProblemTtlMs): void {
     if (this.#activate(finding, ttlMs)) this.#log('warn', formatLogLine(finding))

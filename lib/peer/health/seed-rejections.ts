@@ -5,7 +5,7 @@ import { ipFamily, parseAddress } from '../../net/address/address.js'
 
 /**
  * Once a peer has run this long without being rejected, a rejection by a single seed no longer affects its readiness.
- * Until then, a stale DNS cache may be keeping it from reaching its real seeds.
+ * Until then, a stale DNS cache might be keeping the peer from reaching its real seeds.
  */
 const rejectionFreePeriodMs = 30_000
 /** A rejection expires if it doesn't recur within this time. Seeds are retried more often than this. */
@@ -66,7 +66,7 @@ export class SeedRejections {
   #hadRejectionFreePeriod = false
   /**
    * Whether this peer already belonged to a cluster (see `#isClusterMember`) when any seed rejected it. This is stored
-   * because the other members may since have been forgotten, which would make `#isClusterMember` false.
+   * because the other members can be forgotten later, which would make `#isClusterMember` false.
    */
   #wasClusterMember = false
 
@@ -115,8 +115,9 @@ export class SeedRejections {
     const distinct = this.#distinctRejections()
     const [first] = distinct
     if (first === undefined) return undefined
-    // A founder that no other peer has ever joined may be misconfigured, so it is reported as not ready if two seeds
-    // reject it.
+    // A peer that doesn't belong to a cluster yet might be misconfigured, so a single rejecting seed makes it not
+    // ready. After `rejectionFreePeriodMs` without rejections, it takes two seeds that reject it during overlapping
+    // periods.
     const isAccepted = this.#wasClusterMember || this.#isClusterMember
     if (isAccepted ? !this.#isRejectedByFormerPeers : this.#hadRejectionFreePeriod && !hasOverlap(distinct))
       return undefined
@@ -154,8 +155,8 @@ export class SeedRejections {
 }
 
 /**
- * Removes entries that may be aliases for the same process. A process that rejects a connection doesn't identify
- * itself, and may appear under a hostname, an IPv4 address and an IPv6 address. For each port, only the most common of
+ * Removes entries that might be aliases for the same process. A process that rejects a connection doesn't identify
+ * itself, and can appear under a hostname, an IPv4 address and an IPv6 address. For each port, only the most common of
  * these three forms is kept.
  */
 function withoutAliases(entries: readonly RejectionEntry[]): RejectionEntry[] {
@@ -173,8 +174,8 @@ function withoutAliases(entries: readonly RejectionEntry[]): RejectionEntry[] {
 }
 
 /**
- * Whether two seeds rejected this peer during overlapping periods. If not, they may be a single process that moved to a
- * new address.
+ * Whether two seeds rejected this peer during overlapping periods. If not, they might be a single process that moved to
+ * a new address.
  */
 function hasOverlap(oldestFirst: readonly RejectionEntry[]): boolean {
   return oldestFirst.some(({ lastAt }, i) => lastAt >= (oldestFirst[i + 1]?.rejection.since ?? Infinity))

@@ -1,5 +1,5 @@
 /**
- * Helpers for explaining `EADDRINUSE` in a `node:cluster` worker. Workers share a web server's port, so users may
+ * Helpers for explaining `EADDRINUSE` in a `node:cluster` worker. Workers share a web server's port, so users might
  * wrongly expect them to share a peer's port too.
  */
 import type { Cluster } from 'node:cluster'

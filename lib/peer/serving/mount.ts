@@ -34,7 +34,7 @@ export class RouteMount {
     // Node.js recognizes upgrade requests only if the server has an `upgrade` listener.
     server.on('upgrade', () => undefined)
     this.#wrapUpgradeCallback()
-    // Wrap `shouldUpgradeCallback` again for each connection, because the user may replace it at any time.
+    // Wrap `shouldUpgradeCallback` again for each connection, because the user can replace it at any time.
     server.on(this.#connectionEvent, () => this.#wrapUpgradeCallback())
   }
 

@@ -24,7 +24,7 @@ export class ServerClients {
    * for `detectionTimeoutMs`.
    */
   readonly #clientSockets = new Set<Socket>()
-  /** The connections that haven't sent any bytes yet, and so may still turn out to be from peers. */
+  /** The connections that haven't been identified by their first bytes yet, and so might turn out to be from peers. */
   readonly #unidentifiedSockets = new Set<Socket>()
   /**
    * Connections that the server asked to close before it was known whether they came from peers. Each is destroyed as
@@ -50,7 +50,7 @@ export class ServerClients {
     return this.#onEmpty !== undefined
   }
 
-  /** The number of connections that are not known to be from peers. */
+  /** The number of connections that aren't known to be from peers, excluding those that are waiting to be closed. */
   get count(): number {
     let count = this.#clientSockets.size
     for (const socket of this.#unidentifiedSockets)

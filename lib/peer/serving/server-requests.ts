@@ -46,12 +46,12 @@ export class ServerRequests {
     }
   }
 
-  /** Whether any connection has yet to send its first request, which may already be in flight. */
+  /** Whether any connection has yet to send its first request, which might already be in flight. */
   get hasUnusedSockets(): boolean {
     return this.#unusedSockets.size > 0
   }
 
-  /** The number of open requests. */
+  /** The number of open requests, excluding `EventSource` requests and HTTP/1 requests for the peer's own routes. */
   get count(): number {
     let count = this.#streams.size
     for (const responses of this.#responses.values()) count += this.#countUserResponses(responses)
@@ -73,7 +73,7 @@ export class ServerRequests {
     this.#isClosing = false
   }
 
-  /** Starts responding with `Connection: close`. Idle connections stay open, because a request may be in flight. */
+  /** Starts responding with `Connection: close`. Idle connections stay open, because a request might be in flight. */
   drain(): void {
     this.#isDraining = true
     for (const responses of this.#responses.values()) disableKeepAlive([...responses].at(-1))

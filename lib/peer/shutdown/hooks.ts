@@ -18,7 +18,7 @@ export interface ShutdownHooks {
   isBusy?(): boolean
   /**
    * Whether the layer has unfinished work that doesn't run in a service or job handler, such as a web request. Such
-   * work may still make new calls, so shutdown keeps accepting them.
+   * work can still make new calls, so shutdown keeps accepting them.
    */
   hasWorkOutsideHandlers?(): boolean
   /**

@@ -7,7 +7,7 @@ import { pollUntilIdle, remoteWorkCutoffMs, type PendingShutdown, type ShutdownR
 /** Hooks that run when the application stops a single layer, rather than the whole peer. */
 export interface LayerShutdownHooks {
   /**
-   * Whether the layer has unfinished work. It must not count the work of other layers, which may be waiting for this
+   * Whether the layer has unfinished work. It must not count the work of other layers, which might be waiting for this
    * shutdown.
    */
   hasWork(): boolean
@@ -140,7 +140,7 @@ export class LayerShutdown implements PendingShutdown {
 
 /**
  * Reads the `grace` option of a repeated `stop()` call. Invalid options are ignored, because applications written for
- * earlier releases may pass anything to that call.
+ * earlier releases might pass anything to that call.
  */
 export function parseRepeatedStopGrace(options: { readonly grace?: unknown } | undefined): number | undefined {
   const grace = options?.grace

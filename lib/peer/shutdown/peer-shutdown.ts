@@ -136,7 +136,7 @@ export class PeerShutdown {
   }
 
   /**
-   * Reports the peers that may be missing some of this peer's writes after it has stopped. If all those writes are
+   * Reports the peers that might be missing some of this peer's writes after it has stopped. If all those writes are
    * saved on disk, they are only delayed, so no loss is counted.
    */
   reportUnconfirmed(name: string, unconfirmed: readonly string[], reporter: Reporter, areSaved = false): void {

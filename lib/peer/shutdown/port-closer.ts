@@ -13,8 +13,8 @@ const firstRequestTimeoutMs = 1_000
  * which keeps sending requests until its connections are refused. Such a proxy also retries a POST elsewhere only after
  * a refused connection.
  *
- * Other peers and health checks use the port too, so the port stays open until a client request arrives or all work has
- * finished.
+ * Other peers and health checks use the port too, so the port stays open until a client request arrives, all work has
+ * finished or the grace period ends. If no client has ever connected, it isn't closed early.
  */
 export class PortCloser implements ShutdownHooks, PeerObserver {
   readonly #peerPort: PeerPort

@@ -83,7 +83,7 @@ export class BrokerClient {
   /**
    * Runs an operation, and retries it while the broker is unavailable.
    *
-   * @param operation receives the number of earlier attempts, which may have taken effect
+   * @param operation receives the number of earlier attempts, which might have taken effect
    * @param factor the timeout for each attempt, as a multiple of `retryTimeoutMs`
    * @throws Rejects with a `TelepathineError` with code `ERR_QUEUE`.
    */
@@ -134,7 +134,7 @@ export class BrokerClient {
     return connection
   }
 
-  /** Retries the initial declarations, because a broker that has just started may not have all its queues yet. */
+  /** Retries the initial declarations, because a broker that has just started might not have all its queues yet. */
   async #declareInitialQueues(connection: BrokerConnection): Promise<void> {
     const deadline = Date.now() + this.#deps.retryTimeoutMs
     await retry(() => this.#deps.prepare(connection), {

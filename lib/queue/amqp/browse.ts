@@ -30,7 +30,7 @@ export interface BrowseOptions {
 }
 
 /**
- * Reads all messages in a queue, in any order, without consuming them.
+ * Reads all messages in a queue, in any order, and leaves them in the queue unless `shouldRemove` selects them.
  *
  * The queue has a single active consumer, so other readers wait until this reader closes its channel, which requeues
  * all messages. To track its progress, the reader publishes two empty marker messages. Receiving the first shows that
@@ -135,8 +135,8 @@ class Republisher {
   }
 
   /**
-   * Republishes a message. Does nothing if the message has never been requeued, or if it would exceed
-   * `maxRepublishBytes`.
+   * Republishes a message. Does nothing if the message has never been requeued, or if the messages in flight would then
+   * exceed `maxRepublishBytes`.
    */
   add(channel: ConfirmChannel, message: ConsumeMessage): void {
     const {

@@ -14,7 +14,7 @@ const log = createDebug('telepathine:queue')
  */
 const probeTimeoutMs = 5_000
 
-/** How long a connection may take to close. */
+/** Timeout for closing a connection. */
 const closeTimeoutMs = 2_000
 
 const notConfirmedMessage = 'the queue did not accept the message'

@@ -88,7 +88,7 @@ export class BrokerDeliveries {
     try {
       await this.#deps.broker.withRetry((connection) => this.#startConsumer(connection, consumer))
     } catch (error) {
-      // The broker may still start the consumer, so mark it as stopped.
+      // The broker might still start the consumer, so mark it as stopped.
       consumer.isStopped = true
       throw error
     }
@@ -104,7 +104,8 @@ export class BrokerDeliveries {
   }
 
   /**
-   * Calls `store` to save a job's outcome, and then acknowledges the job. Does nothing if the job is no longer held.
+   * Calls `store` to save a job's outcome, and then acknowledges the job. `store` is skipped if another worker also ran
+   * the job and has already saved an outcome. Does nothing if this process no longer holds the job.
    */
   async settle({ id }: Delivery, store: (delivery: BrokerDelivery) => Promise<void>): Promise<void> {
     const delivery = this.#heldJobs.get(id)
@@ -124,8 +125,8 @@ export class BrokerDeliveries {
     const delivery = this.#heldJobs.get(id)
     if (delivery === undefined) return
     const { header, isPossibleRedelivery } = delivery
-    // Another process may hold a copy of this job and requeue it too, but only the valid copy may be republished. This
-    // copy isn't known to be valid, so nack it instead.
+    // Another process might hold a copy of this job and requeue it too, but only the valid copy is allowed to be
+    // republished. This copy isn't known to be valid, so nack it instead.
     if (isPossibleRedelivery && !delivery.isLatest) {
       return this.#releaseDelivery(delivery, () => delivery.channel.nack(delivery.message))
     }

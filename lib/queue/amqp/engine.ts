@@ -55,7 +55,7 @@ import type {
 const heartbeatSeconds = 30
 const defaultRetryTimeoutMs = 15_000
 const chunkBytes = 256 << 10
-/** Maximum number of dead letters to read for a job name when looking for the newest ones. */
+/** Maximum number of a job name's dead letters to load into memory when looking for the newest ones. */
 const maxDeadLettersScanned = 10_000
 
 /**
@@ -220,7 +220,7 @@ export class AMQPEngine implements Engine {
       const letter = decodeDeadLetter(content)
       if (letter === undefined) return false
       const header = decodeHeader(headers)
-      // If the job's idempotency key has expired, another job may own it by now.
+      // If the job's idempotency key has expired, another job might own it by now.
       const isValid = !header.isKeyed || (await this.#jobKeys.claim(token, header.jobId))
       if (isValid === undefined) {
         throw new TelepathineError('ERR_QUEUE', `RabbitMQ: the node with the key of ${token} is down`)

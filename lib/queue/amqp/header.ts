@@ -9,7 +9,7 @@ export interface JobHeader {
   /** The number of times that the job has been requeued. */
   readonly serial: number
   readonly isKeyed: boolean
-  /** When the job may start, as Unix time in ms. */
+  /** The earliest time at which the job can start, as Unix time in ms. */
   readonly dueAt: number
 }
 

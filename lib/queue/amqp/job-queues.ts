@@ -38,7 +38,8 @@ export class JobQueues {
   /**
    * Publishes a job to its queue, or to a delay queue if it isn't due yet.
    *
-   * @param isPossibleRedelivery whether another consumer may hold a copy of the job, and may therefore publish it too
+   * @param isPossibleRedelivery whether another consumer might hold a copy of the job, and might therefore publish it
+   *   too
    */
   async publish(
     { service, token, bytes }: { readonly service: string; readonly token: string; readonly bytes: Uint8Array },
@@ -47,9 +48,9 @@ export class JobQueues {
   ): Promise<void> {
     const { dueAt } = header
     await this.#broker.withRetry(async (connection, tries) => {
-      // The job may end up being published twice: another consumer may publish it too, or an earlier attempt may have
-      // been stored but not confirmed. In those cases, set `sent` to 0, so that the receiver treats the message as a
-      // possible redelivery.
+      // The job can end up being published twice: another consumer might publish it too, or an earlier attempt might
+      // have been stored but not confirmed. In those cases, set `sent` to 0, so that the receiver treats the message as
+      // a possible redelivery.
       const sent = isPossibleRedelivery || tries > 0 ? 0 : Date.now()
       const options = { messageId: token, headers: { ...encodeHeader(header), sent, mark: randomId() } }
       const queue = await this.ensureQueue(connection, service)

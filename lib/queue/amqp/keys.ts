@@ -27,7 +27,8 @@ const jobIdArgument = 'x-dead-letter-routing-key'
  * The queue's TTL equals the retention time for outcomes, and each declaration resets it. It is therefore redeclared
  * while its job is held, and when the job is settled.
  *
- * The queues are declared without a type, as in earlier releases, so a virtual host may make them quorum queues.
+ * The queues are declared without a type, as in earlier releases, so a virtual host's default type can make them quorum
+ * queues.
  */
 export class IdempotencyKeys {
   readonly #broker: BrokerClient
@@ -43,7 +44,10 @@ export class IdempotencyKeys {
     this.#keepMs = keepMs
   }
 
-  /** Whether an idempotency key is taken, either by an unfinished job or by one whose outcome is still retained. */
+  /**
+   * Whether a job owns this idempotency key. A job claims its key only when a consumer receives it and it is due, so
+   * the key of a job that is still waiting for its first delivery isn't taken.
+   */
   isKnown(token: string): Promise<boolean> {
     return this.#broker.withRetry(async (connection) => {
       const { queues } = connection

@@ -16,8 +16,8 @@ const retryDelayMs = 200
 const supersededPrefix = 'over '
 
 /**
- * The RabbitMQ stream that stores job outcomes. Any process that needs an outcome reads the whole stream, so all
- * processes see its messages in the same order.
+ * The RabbitMQ stream that stores job outcomes. Any process that needs an outcome reads the stream from the start of
+ * the `keep` period, and all processes see its messages in the same order.
  *
  * That order also decides which copy of a job is valid. A job can be in a queue twice for two reasons: the broker
  * crashed before confirming it, so the publish was retried, or the job was requeued and the old message wasn't

@@ -57,7 +57,7 @@ interface ChannelSource {
  */
 export class QueueDeclarations {
   readonly #connection: ChannelSource
-  /** The name of the exclusive queue that serves as a lock. Only the connection that owns it may create queues. */
+  /** The name of the exclusive queue that serves as a lock. A connection must own it in order to create queues. */
   readonly #creationLockQueue: string
   #channel: Channel
   /** The completed and in-flight declarations made by {@link QueueDeclarations.declareOnce} on this connection. */

@@ -141,7 +141,7 @@ export class EmbeddedEngine implements Engine, SiblingListener {
    */
   readonly #justAddedTokens = new Set<string>()
   #tokensToUntrack: string[] = []
-  /** The tokens of watched jobs that were reported as having an outcome, which hasn't been read yet. */
+  /** The tokens of watched jobs whose outcomes have been reported by a change notification but not read yet. */
   #unreadOutcomeTokens: string[] = []
   #closePromise: Promise<void> | undefined
 

@@ -4,7 +4,10 @@
  */
 import type { TableEntry, TypedTable } from './table.js'
 
-/** Maximum number of outcomes and blobs that one sweep removes. */
+/**
+ * A sweep stops once it has removed this many outcomes and blobs. It can exceed this number, because all those that
+ * share a table entry are removed together.
+ */
 const maxRemovalsPerSweep = 1_000
 /** Delay before the next sweep, if the previous one removed everything that had expired. */
 const sweepIntervalMs = 100

@@ -25,8 +25,9 @@ export interface HeldJob {
 }
 
 /**
- * A job that was held by a process that has closed the queue or died. If the process died, the job's current `attempt`
- * is used up.
+ * A job that was held by a process that has closed the queue or died. If the process died, the attempt with the number
+ * `attempt` is used up. A parked job doesn't lose an attempt, because its stored number is one lower; see
+ * `parkedAttempt`.
  */
 export interface OrphanedJob extends Pick<HeldJob, 'token' | 'attempt' | 'losses' | 'batch'> {
   /**
@@ -63,7 +64,10 @@ export class HeldJobTable {
     return this.#table.all(['held']).flatMap(({ value }) => value.filter((item) => typeof item === 'string'))
   }
 
-  /** Returns the attempt number of a held job as of the last commit, or undefined if it isn't held. */
+  /**
+   * Returns the number of attempts that a held job has started as of the last commit, or undefined if the job isn't
+   * held.
+   */
   getAttempt(token: string): number | undefined {
     const row = this.#table.all(['held']).find(({ value }) => value.includes(token))?.value
     return row && Number(row[row.indexOf(token) + 1])
@@ -165,7 +169,9 @@ function removeFromBatch(batch: HeldBatch, token: string): boolean {
   return true
 }
 
-/** Flattens a batch into a table row. It uses a loop because `flat()` is many times slower. */
+/**
+ * Flattens a batch into the array that is stored in the table. It uses a loop because `flat()` is many times slower.
+ */
 function toBatchRow(attempts: ReadonlyMap<string, number>): Row<'held'> {
   const row: (string | number)[] = []
   attempts.forEach((attempt, token) => row.push(token, attempt))

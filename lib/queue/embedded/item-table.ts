@@ -5,8 +5,9 @@ import { type Key, type Row, type Table, type TableEntry, TypedTable } from './t
 
 const rowFormatVersion = 1
 /**
- * Limits on the number of items (`maxPageItems`) and bytes (`maxPageBytes`) that one listing, clear or sweep step
- * processes, so that it doesn't block the event loop or other writers for long.
+ * A listing or clear step stops once it has processed `maxPageItems` items or `maxPageBytes` bytes, so that it doesn't
+ * block the event loop or other writers for long. A sweep step has the same limits, but raises them to keep up with
+ * writes.
  */
 const maxPageItems = 1_000
 const maxPageBytes = 16 << 20
@@ -105,7 +106,7 @@ export class ItemTable {
   }
 }
 
-/** Decodes an item from its row. Returns undefined if the row is missing or has expired. */
+/** Decodes an item from its stored form. Returns undefined if the item is missing or has expired. */
 function toLiveItem(row: Row<'item'> | undefined, now: number): Item | undefined {
   const item = row && decodeItem(row)
   return item !== undefined && item.expiresAt > now ? item : undefined

@@ -168,7 +168,10 @@ export class EmbeddedJobStore {
     return taken
   }
 
-  /** Makes delayed jobs ready once they are due. */
+  /**
+   * Makes up to `maxPromotedJobs` delayed jobs ready if they are due. A job that is still waiting for its dependencies
+   * is delayed again.
+   */
   promoteDue(now: number): void {
     for (const { key, value } of Array.from(this.#table.scan(['later'], ['later', now], maxPromotedJobs))) {
       const [token] = value
@@ -377,7 +380,7 @@ export class EmbeddedJobStore {
   /**
    * Replaces a waiting or held job with an outcome. Returns the job's bytes, or undefined if there is no such job.
    *
-   * @param due the result of {@link EmbeddedJobStore.findDueTime}, which may be outdated
+   * @param due the result of {@link EmbeddedJobStore.findDueTime}, which might be outdated
    */
   cancel(token: string, due: number | undefined, outcome: Uint8Array, expiresAt: number): Uint8Array | undefined {
     const job = this.#getJob(token)
@@ -433,7 +436,10 @@ export class EmbeddedJobStore {
 
   // ---- job dependencies
 
-  /** Whether all of a job's dependencies are known to have succeeded as of the last commit. */
+  /**
+   * Whether all of a job's dependencies are known to have succeeded as of the last commit. False if no dependencies are
+   * recorded for the job.
+   */
   hasDependenciesMet(token: string): boolean {
     const wait = this.#getWait(token)
     return wait !== undefined && this.#dependencies.hasDependenciesMet(token, wait)
@@ -457,7 +463,10 @@ export class EmbeddedJobStore {
     return this.#dependencies.check(token)
   }
 
-  /** Requeues a held job so that it waits for its dependencies. Returns false if it is no longer held. */
+  /**
+   * Requeues a held job so that it waits for its dependencies. Returns false if the job is no longer held, or has no
+   * recorded dependencies.
+   */
   defer(held: HeldJob, now: number): boolean {
     const job = this.#getJob(held.token)
     const wait = job && this.#dependencies.get(held.token, job.seq)
@@ -523,7 +532,8 @@ export class EmbeddedJobStore {
 
   /**
    * Returns, for each job name, the number of delayed jobs that are past due and their earliest due time. At most
-   * `maxPromotedJobs` jobs are scanned. Overdue jobs stay in the delayed state as long as no process is consuming jobs.
+   * `maxPromotedJobs` jobs are scanned, and jobs with dependencies aren't counted. Overdue jobs stay in the delayed
+   * state as long as no process is consuming jobs.
    */
   overdue(now: number): Map<string, { count: number; readonly dueAt: number }> {
     const overdue = new Map<string, { count: number; readonly dueAt: number }>()

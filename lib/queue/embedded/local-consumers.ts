@@ -28,13 +28,13 @@ interface LocalConsumer {
   readonly service: string
   readonly deliver: (delivery: Delivery) => void
   readonly rateLimiter: RateLimiter
-  /** How many more jobs this consumer may hold. */
+  /** How many more jobs this consumer can hold. */
   freeSlots: number
   isClaiming: boolean
   isStopped: boolean
   /**
    * Whether to claim jobs again as soon as the current claim completes. Set when a delivery ends during a claim,
-   * because that claim may not see the freed slot.
+   * because that claim might not see the freed slot.
    */
   needsAnotherClaim: boolean
   /**
@@ -81,7 +81,7 @@ export class LocalConsumers {
   readonly #consumers = new Set<LocalConsumer>()
   /**
    * The consumers by job name. Each name is truncated at its first newline, as in change notifications; see
-   * {@link toNoticeName}.
+   * {@link toSingleLineName}.
    */
   readonly #consumersByJobName = new Map<string, Set<LocalConsumer>>()
   /**
@@ -92,7 +92,7 @@ export class LocalConsumers {
   readonly #heldJobs = new Map<number, LocalDelivery>()
   readonly #parkedJobs = new Set<LocalDelivery>()
   readonly #controlsReader = new JobControlReader()
-  /** Consumers whose job name may have quarantined jobs waiting; see `quarantine.ts`. */
+  /** Consumers whose job name might have quarantined jobs waiting; see `quarantine.ts`. */
   readonly #quarantineCandidates = new Set<LocalConsumer>()
   readonly #quarantineSlot: QuarantineSlot<LocalDelivery>
   /** The consumer that is currently claiming a quarantined job, if any. */
@@ -203,7 +203,8 @@ export class LocalConsumers {
     const { jobStore, clock } = this.#deps
     const now = Math.floor(clock.wall())
     const due = jobStore.nextDue()
-    // Any consumer will do, because every claim transaction makes all due jobs ready and notifies their consumers.
+    // Any consumer will do, because every claim transaction makes due jobs ready, whatever their name, and notifies
+    // their consumers.
     if (due <= now) void this.#claimJobs(anyAvailable)
     else if (due !== Infinity) this.#schedulePoll(due + 1 - now)
     for (const consumer of available) {
@@ -222,8 +223,8 @@ export class LocalConsumers {
   }
 
   /**
-   * Returns the consumer that may claim a quarantined job now, if any. Quarantined jobs are claimed one at a time, in
-   * queue order across all job names.
+   * Returns the consumer that is allowed to claim a quarantined job now, if any. Quarantined jobs are claimed one at a
+   * time, in queue order across all job names.
    */
   #pickQuarantineConsumer(now: number): LocalConsumer | undefined {
     if (!this.#quarantineSlot.isFree || this.#quarantineConsumer !== undefined) return undefined

@@ -22,7 +22,7 @@ export interface LocalLocksDeps {
  * operating system reports that the holder's process is gone. Locks therefore need no lease, and a blocked or suspended
  * process keeps its locks.
  *
- * When a request is granted, the notice `lock <process> <id>` is sent to the other processes.
+ * When a request is granted, the notification `lock <process> <id>` is sent to the other processes.
  */
 export class LocalLocks {
   readonly #deps: LocalLocksDeps
@@ -84,8 +84,8 @@ export class LocalLocks {
   }
 
   /**
-   * Hands off any locks whose holders are gone, in a new transaction. Such locks remain if a release without lock
-   * support cleaned up after the dead process.
+   * Hands off any locks whose holders are gone, in a new transaction. Such locks remain if the process that cleaned up
+   * after the dead holder runs an earlier release without lock support.
    */
   async checkOrphanedLocks(): Promise<void> {
     const { table, read, write } = this.#deps

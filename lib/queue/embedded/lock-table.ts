@@ -1,5 +1,6 @@
 /**
- * Stores the embedded queue's locks in the same table as its jobs. Every method must run inside a transaction.
+ * Stores the embedded queue's locks in the same table as its jobs. Every method that writes must run inside a
+ * transaction.
  *
  * A process keeps its locks for as long as it is registered in the job store (its `life` entry). Releases without lock
  * support also remove that entry when a process dies, so they don't need to know about locks.
@@ -28,8 +29,8 @@ export class LockTable {
    * {@link LockTable.grantNext}.
    */
   request(name: string, { process, id }: LockRequester): number {
-    // Called only for its check: it throws if a process on a later release holds the lock, because that release may use
-    // the table entries differently.
+    // Called only for its check: it throws if a process on a later release holds the lock, because that release might
+    // use the table entries differently.
     this.#getHolder(name)
     const ticket = (this.#table.get(['turns']) ?? 0) + 1
     this.#table.put(['turns'], ticket)

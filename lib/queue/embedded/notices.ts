@@ -1,5 +1,5 @@
 /**
- * The notices that the processes of an embedded queue send to each other. Each notice is one line:
+ * The change notifications that the processes of an embedded queue send to each other. Each notification is one line:
  *
  * - `job <service>`: jobs with this job name are ready or delayed (`*` stands for any job name)
  * - `out <token>`: a job has an outcome
@@ -8,7 +8,8 @@
  */
 
 /**
- * The notification that tells a process that it may have missed other notifications, and must recheck the queue itself.
+ * The notification that tells a process that it might have missed other notifications, and must recheck the queue
+ * itself.
  */
 export const recheckNotification = 'look'
 
@@ -23,8 +24,8 @@ export function toSingleLineName(service: string): string {
 
 export interface SiblingListener {
   /**
-   * Called with each change notification from another process, or with {@link recheckNotice} if some may have been
-   * missed.
+   * Called with each change notification from another process, or with {@link recheckNotification} if some might have
+   * been missed.
    */
   onNotice(line: string): void
   /** Called when the operating system reports that a process is gone. */

@@ -1,6 +1,7 @@
 /**
- * Defines the sorted table of an embedded queue and its entries. A key is an array whose first element is the kind of
- * entry. The kinds and their rows are a storage format, whose version is stored in the `format` entry.
+ * Defines the sorted table of an embedded queue and its entries. An entry's key is an array whose first element is the
+ * kind of entry, and its stored value is called its *row*. The kinds and their rows are a storage format, whose version
+ * is stored in the `format` entry.
  */
 
 /** One part of an entry's key. */
@@ -186,7 +187,7 @@ export class TypedTable {
   }
 
   /**
-   * Returns the entries with a key prefix. They are read eagerly, so the caller may modify the table while iterating.
+   * Returns the entries with a key prefix. They are read eagerly, so the caller can modify the table while iterating.
    */
   all<K extends Kind>(prefix: Prefix<K>, limit?: number): TableEntry<K>[] {
     return [...this.scan(prefix, prefix, limit)]

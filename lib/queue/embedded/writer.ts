@@ -8,7 +8,7 @@ const log = createDebug('telepathine:queue')
 /**
  * An operation that runs inside a transaction. To notify other processes of a change, it adds a line to `notices`. That
  * isn't needed for queued jobs, because the writer reports them automatically. If the transaction fails, the operation
- * has no effect and may run again.
+ * has no effect and might run again.
  */
 export type WriteOperation<T> = (jobStore: EmbeddedJobStore, now: number, notices: Set<string>) => T
 
@@ -72,7 +72,8 @@ export class BatchWriter {
   /**
    * Runs an operation in the next transaction.
    *
-   * @throws Rejects with a `TelepathineError` with code `ERR_QUEUE` if the operation had no effect.
+   * @throws Rejects with any error that the operation throws. If the transaction fails or the writer is closed, it
+   *   rejects with a `TelepathineError` with code `ERR_QUEUE`, and the operation had no effect.
    */
   write<T>(operation: WriteOperation<T>): Promise<T> {
     return this.#enqueueWrite(this.#writes, operation)

@@ -49,7 +49,9 @@ export function isPermanentError(error: unknown): boolean {
   return error instanceof TelepathineError || (typeof code === 'number' && code >= 10_000 && !transientCodes.has(code))
 }
 
-/** Whether an error may mean that a stream is missing. Older servers don't respond to requests for a missing stream. */
+/**
+ * Whether an error might mean that a stream is missing. Older servers don't respond to requests for a missing stream.
+ */
 export function mayBeMissingStream(error: unknown): boolean {
   return missingStreamCodes.has(errorCodeOf(error))
 }

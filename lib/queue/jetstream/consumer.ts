@@ -16,8 +16,8 @@ const retryDelayMs = 100
 /**
  * The result of checking a job against its pause state and rate limit:
  *
- * - `free`: the job may start, and no rate limit applies.
- * - `paced`: the job may start, and has a rate limit permit.
+ * - `free`: the job can start, and no rate limit applies.
+ * - `paced`: the job can start, and has a rate limit permit.
  * - `back`: the job must be requeued.
  */
 export type AdmissionResult = 'free' | 'paced' | 'back'
@@ -80,7 +80,7 @@ export class StreamConsumer {
     this.#unwatchControls = deps.rules.watch((latest) => this.#applyControls(latest))
   }
 
-  /** Whether jobs may start without calling {@link StreamConsumer.admit}, because there is no pause or rate limit. */
+  /** Whether jobs can start without calling {@link StreamConsumer.admit}, because there is no pause or rate limit. */
   get isUnrestricted(): boolean {
     return this.#jobsPerSecond === Infinity && this.#deps.rules.cached !== undefined
   }
@@ -93,7 +93,7 @@ export class StreamConsumer {
     this.#undeliveredIds.add(id)
   }
 
-  /** Resolves when a job may start or must be requeued. Calls `park` if the job has to wait. */
+  /** Resolves when a job can start or must be requeued. Calls `park` if the job has to wait. */
   async admit(id: number, park: () => void): Promise<AdmissionResult> {
     await this.#deps.rules.current()
     this.#extraPullCount = 0
@@ -177,7 +177,7 @@ export class StreamConsumer {
     if (this.#jobsPerSecond !== before) this.#interruptSleep?.()
   }
 
-  /** Returns how many of this consumer's jobs may wait for a rate limit permit at the same time. */
+  /** Returns how many of this consumer's jobs can wait for a rate limit permit at the same time. */
   #maxPermitWaiters(): number {
     return Math.ceil((this.#jobsPerSecond * catchUpMs) / 1_000)
   }
@@ -221,7 +221,7 @@ export class StreamConsumer {
     const dueAt = this.#rateLimiter.nextStartAt(lastStart, perSecond, now)
     const [first] = this.#permitQueue.values()
     if (first === undefined) return
-    // Reserve the permit ahead of time. The longer a job has waited, the further ahead it may reserve, so that no
+    // Reserve the permit ahead of time. The longer a job has waited, the further ahead it can reserve, so that no
     // process is starved of permits.
     const earlyMs = Math.min((performance.now() - first.queuedAt) / 10, maxReserveAheadMs / 2)
     if (dueAt - earlyMs > now) return this.#parkAndSleep(Math.min((dueAt - earlyMs - now) / 1.1 + 1, maxReserveAheadMs))
@@ -249,7 +249,7 @@ export class StreamConsumer {
 
   /**
    * Records the jobs that are waiting for a permit as not started, and then sleeps. Wakes early if the pause state or
-   * rate limit changes, or the consumer stops.
+   * rate limit changes, a permit is given back, or the consumer stops.
    */
   #parkAndSleep(ms: number): Promise<void> {
     this.#parkPermitWaiters()

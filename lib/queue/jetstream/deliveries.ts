@@ -210,12 +210,12 @@ export class StreamDeliveries {
     this.#removeJob(delivery)
   }
 
-  /** Called when the connection is lost. The server may redeliver this process's jobs to other processes. */
+  /** Called when the connection is lost. The server might redeliver this process's jobs to other processes. */
   onDisconnect(): void {
-    // The server may be restarting, and would then forget who received its jobs. Jobs that arrive from now on must wait
-    // until it is known whether they predate a restart.
+    // The server might be restarting, and would then forget who received its jobs. Jobs that arrive from now on must
+    // wait until it is known whether they predate a restart.
     this.possibleRedeliveries.onDisconnect()
-    // Treat jobs that haven't reached the dispatcher as possible redeliveries. The server may also deliver such a job
+    // Treat jobs that haven't reached the dispatcher as possible redeliveries. The server might also deliver such a job
     // to another peer, and the dispatcher can't tell that peer about a job that it hasn't seen.
     for (const delivery of this.#heldJobs.values()) delivery.isPossibleRedelivery ||= delivery.stage !== 'delivered'
   }
@@ -351,7 +351,7 @@ export class StreamDeliveries {
 
   /**
    * Waits until the pause state and rate limit allow a job to start, or requeues it if they don't. Resolves to whether
-   * it may start.
+   * it can start.
    */
   async #waitUntilAllowed(delivery: StreamDelivery): Promise<boolean> {
     const park = (): void =>

@@ -15,7 +15,7 @@ const log = createDebug('telepathine:queue')
 const maxPublishDelayMs = 50
 /**
  * Scales the delay before publishing a lease with its size, because larger leases take longer to publish. The delay
- * grows by 1 ms for every this many held jobs.
+ * grows by 1 ms for every this many held jobs, up to `maxPublishDelayMs`.
  */
 const deliveriesPerDelayMs = 8
 /** How often to ping the engine thread of a process that is suspected of being dead. */
@@ -177,7 +177,7 @@ interface LeaseChunk {
 
 /**
  * The deliveries that a process holds, split into chunks that each fit in a message. Only changed chunks are
- * republished. Its size is bounded by the concurrency of the process's consumers.
+ * republished. The number of deliveries is bounded by the concurrency of the process's consumers.
  */
 export class ChunkedLease {
   readonly #chunks: LeaseChunk[] = []

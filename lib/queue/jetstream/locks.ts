@@ -61,10 +61,11 @@ interface LockSnapshot {
  *
  * The process that holds a lock renews it every `renewIntervalMs` by writing a new message. Another process can take
  * over once that message is `leaseMs` old. It measures the age either by the server's clock or from when it first saw
- * the message. The holder measures from when it sent the message, which is earlier, so it always gives up before a
- * takeover. Times from different clocks are never compared.
+ * the message. The holder measures from when it sent the message, which is earlier, so it gives up before a takeover
+ * unless it is stalled. Times from different clocks are never compared.
  *
- * The server's clock may jump, so it can't expire a lock on its own while the holder still responds to pings.
+ * The server's clock can jump, so a lock isn't treated as expired on that clock alone if the holder still responds to
+ * pings.
  */
 export class StreamLocks {
   readonly #nc: NatsConnection
@@ -72,7 +73,7 @@ export class StreamLocks {
   readonly #streams: QueueStreams
   /**
    * For each lock name, a promise that resolves when all of this process's earlier requests for it have finished. This
-   * ensures that only one request at a time contacts the server.
+   * ensures that only one request per lock at a time contacts the server.
    */
   readonly #requestQueues = new Map<string, Promise<unknown>>()
   /** The offset of the server's clock from this process's monotonic clock, and when it was measured. */
@@ -326,8 +327,9 @@ class HeldLock implements EngineLock {
   }
 
   /**
-   * Rereads the lock after a failed write, and resolves to whether this request still holds it. It may, because the
-   * write may have lost a race that didn't change the holder, or may have succeeded with only its response lost.
+   * Rereads the lock after a failed write, and resolves to whether this request still holds it. That is possible
+   * because the write might have lost a race that didn't change the holder, or might have succeeded with only its
+   * response lost.
    */
   async #isStillHeld(): Promise<boolean> {
     const { data, last } = await this.#streamClient.current('locks', this.#deps.subject)

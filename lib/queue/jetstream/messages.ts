@@ -196,7 +196,7 @@ export class StreamClient {
     return natsHeaders
   }
 
-  /** Resolves to the last message on a subject, which may contain wildcards. */
+  /** Resolves to the last message on a subject, which can contain wildcards. */
   last(kind: StreamKind, ...parts: readonly string[]): Promise<StoredMessage | undefined> {
     return this.lastOnSubject(kind, this.subject(...parts))
   }
@@ -229,7 +229,7 @@ export class StreamClient {
   /** Resolves to the first message on a subject whose sequence number is at least `seq`. */
   next(kind: StreamKind, subject: string, seq: number): Promise<StoredMsg | undefined> {
     return this.withRetry(async () => {
-      // Read from the leader, because a replica may not have the message yet.
+      // Read from the leader, because a replica might not have the message yet.
       const api = this.isReplicated ? this.#jsm.streams : this.#jsm.direct
       const query = { seq, next_by_subj: subject }
       try {
@@ -246,7 +246,7 @@ export class StreamClient {
    * `after`. Resolves to the new sequence number, or to undefined on a conflict.
    *
    * A server without replicas enforces the condition itself. A cluster's leader checks it before replicating the
-   * message, so it may accept several messages with the same `after` (nats-server#4320, #8469). The stream's order then
+   * message, so it can accept several messages with the same `after` (nats-server#4320, #8469). The stream's order then
    * decides: only the first of them is *valid*, and readers ignore the others.
    *
    * @param after the sequence number of the message to follow, or 0 if this must be the first message
@@ -347,7 +347,7 @@ export class StreamClient {
     })
   }
 
-  /** Removes all messages on a subject, which may contain wildcards. */
+  /** Removes all messages on a subject, which can contain wildcards. */
   async purge(kind: StreamKind, filter: string): Promise<void> {
     await this.withRetry(() => this.#jsm.streams.purge(this.streamName(kind), { filter }))
   }

@@ -44,7 +44,7 @@ export interface PullerDeps {
   readonly receive: (message: Msg) => void
   /** Creates the consumer if it is missing. */
   readonly restore: () => Promise<unknown>
-  /** Maximum number of messages that may be requested now, regardless of free slots. */
+  /** Maximum number of messages that can be requested now, regardless of free slots. */
   readonly getLimit?: () => number
 }
 

@@ -9,8 +9,9 @@ const log = createDebug('telepathine:queue')
 
 const version = 1
 /**
- * How long jobs may stay embedded in a record. The process that stores a record normally adds the record's jobs to the
- * queue right afterward. After this time, that process is assumed to be gone, and other processes add the jobs.
+ * How long a record can keep listing pending jobs, which are jobs that have to be added to the queue along with a
+ * change to the record. The process that stores the record normally adds them right afterward. After this time, that
+ * process is assumed to be gone, and other processes add the jobs.
  */
 const pendingJobsTimeoutMs = 2_000
 /** Maximum number of records to request concurrently. */
@@ -23,7 +24,7 @@ interface RecordMessage {
   readonly id: string
   /** The record's content in base64, or null if the record was removed. */
   readonly bytes: string | null
-  /** The jobs to add to the queue along with this change of the record. They may not have been added yet. */
+  /** The jobs to add to the queue along with this change of the record. They might not have been added yet. */
   readonly jobs: readonly StoredJob[]
 }
 
@@ -41,18 +42,18 @@ interface CachedRecord {
  * Stores each record as the last message on a NATS subject. Writes use compare-and-set; see `storeAfter` in
  * `messages.ts`.
  *
- * The server can't change a record and add jobs atomically. The record is therefore first stored with the jobs embedded
- * in it, then the jobs are added, and then the record is stored without them. If a process dies in between, another one
- * adds the jobs. All of these jobs have idempotency keys, so the queue drops duplicates for as long as it remembers the
- * key. Just before adding the jobs, a process checks that the record still contains them. It can therefore add an old
- * job again only if it stalls at that moment for longer than outcomes are retained.
+ * The server can't change a record and add jobs atomically. The record is therefore first stored with a list of these
+ * *pending jobs*, then the jobs are added, and then the record is stored without them. If a process dies in between,
+ * another one adds the jobs. All of these jobs have idempotency keys, so the queue drops duplicates for as long as it
+ * remembers the key. Just before adding the jobs, a process checks that the record still contains them. It can
+ * therefore add an old job again only if it stalls at that moment for longer than outcomes are retained.
  */
 export class StreamRecords {
   readonly #streamClient: StreamClient
   readonly #streams: QueueStreams
   readonly #addJob: (job: NewJob) => Promise<unknown>
   readonly #cache = new Map<string, CachedRecord>()
-  /** The names of the records whose embedded jobs may not have been added to the queue yet. */
+  /** The names of the records that list pending jobs, which might not have been added to the queue yet. */
   readonly #recordsWithPendingJobs = new Set<string>()
   /** The sequence number up to which the stream has been read. */
   #lastReadSeq = 0
@@ -99,8 +100,9 @@ export class StreamRecords {
       return this.#storeRecordAndJobs(name, text, jobs.map(encodeJob), revision)
     }
     if (jobs.length === 0) return this.#storeRecordAndJobs(name, text, known.message.jobs, revision)
-    // The record still has embedded jobs from an earlier write, which the caller couldn't see in the queue when it
-    // chose its new jobs. Add the embedded jobs first, and report a conflict so that the caller starts over.
+    // An earlier write stored this record with a list of jobs to add, but might not have added them to the queue yet.
+    // The caller might have chosen its new jobs without knowing about those earlier ones. Add the earlier jobs first,
+    // and report a conflict so that the caller starts over.
     await this.#storeRecordAndJobs(name, known.message.bytes, known.message.jobs, revision)
     return undefined
   }
@@ -194,7 +196,10 @@ export class StreamRecords {
     else this.#recordsWithPendingJobs.delete(name)
   }
 
-  /** Stores a record with its jobs embedded, adds the jobs to the queue, and then stores the record without them. */
+  /**
+   * Stores a record with a list of its pending jobs, adds the jobs to the queue, and then stores the record without
+   * them.
+   */
   async #storeRecordAndJobs(
     name: string,
     bytes: string | null,

@@ -33,7 +33,10 @@ export class NatsRequests {
     nc.subscribe(`${this.#inbox}.*`, { callback: (_, message) => this.#handleResponse(message) })
   }
 
-  /** Resolves to the server's response, even if it reports an error. Rejects on a timeout. */
+  /**
+   * Resolves to the server's response, even if it reports an error. Rejects on a timeout, if no subscriber is listening
+   * on the subject, or if `close` is called.
+   */
   request(subject: string, bytes: Uint8Array, headers?: MsgHdrs): Promise<Msg> {
     return new Promise((resolve, reject) => {
       const serial = (++this.#lastRequestId).toString(36)

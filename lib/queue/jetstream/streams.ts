@@ -19,7 +19,8 @@ const log = createDebug('telepathine:queue')
 export const ackWaitMs = 10_000
 /**
  * The TTL of a job's saved requeue counts. The counts are normally deleted when the job finishes, so this only cleans
- * up after a consumer that died before deleting them. It must exceed the longest job delay.
+ * up after a consumer that died before deleting them. It must exceed the longest job delay. Dependency links have the
+ * same TTL.
  */
 const requeueCountRetentionMs = 400 * 86_400_000
 /**
@@ -35,8 +36,9 @@ const leaseRetentionMs = 86_400_000
  */
 const lockRetentionMs = 86_400_000
 /**
- * How many messages are kept for each lock, schedule or value. Compare-and-set reads this history to find the winning
- * write (see `storeAfter` in `messages.ts`), so it must exceed the number of concurrent writers.
+ * How many messages are kept for each lock and schedule, and for each value if its stream can be replicated.
+ * Compare-and-set reads this history to find the winning write (see `storeAfter` in `messages.ts`), so it must exceed
+ * the number of concurrent writers.
  */
 const maxHistoryPerSubject = 64
 /**
@@ -86,7 +88,8 @@ export class QueueStreams {
 
   /**
    * Creates missing streams. Existing streams keep any settings that an operator has changed. They are only updated to
-   * have at least `replicas` replicas, and to retain outcomes for at least the queue's `keep` time.
+   * have at least `replicas` replicas, and to retain messages as long as this queue needs them, such as outcomes for
+   * the `keep` time.
    */
   async prepare(replicas: number): Promise<void> {
     this.#replicas = replicas
@@ -210,7 +213,7 @@ export class QueueStreams {
         max_age: msToNanos(requeueCountRetentionMs),
       },
       {
-        // Values can be numerous and large, so keep their history only if the stream may be replicated, in which case
+        // Values can be numerous and large, so keep their history only if the stream can be replicated, in which case
         // compare-and-set needs it.
         ...(this.#replicas > 1 || this.#nc.info?.cluster ? history : last),
         name: messages.streamName('values'),

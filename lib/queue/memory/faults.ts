@@ -4,7 +4,7 @@ import { checkFlag, checkNumber, OptionReader, type WithDefaults } from '../../c
 /** The faults to inject into an in-memory queue. See {@link MemoryQueue.setFaults}. */
 export interface QueueFaults {
   /**
-   * The fraction of operations that fail with `ERR_QUEUE`, from 0 to 1. Half of the failed operations still take
+   * The fraction of operations that fail with `ERR_QUEUE`, from 0 to 1. About half of the failed writes still take
    * effect. Default: 0.
    */
   failures?: number | undefined

@@ -42,14 +42,14 @@ export interface BatchRunnerDeps {
 }
 
 /**
- * Runs this process's batches, one at a time. A batch is one call to the SQL function `step`, and contains all work
- * that has accumulated since the previous one: new jobs, outcomes, requests for jobs, and locks. The cost per job
- * therefore falls as the load rises.
+ * Runs this process's batches, one at a time. A batch is one call to the SQL function `step`, and contains the work
+ * that has accumulated since the previous one, up to a size limit: new jobs, outcomes, requests for jobs, and locks.
+ * The cost per job therefore falls as the load rises.
  *
  * A *reconciliation* (called a "look" in the SQL) is a batch that also finds expired leases, and compares the jobs and
  * locks that this process holds with the database. It runs once a second and after each failure, so a lost response or
- * notice only causes a delay. If the process holds very many jobs or locks, each reconciliation compares a different
- * subset.
+ * change notification only causes a delay. If the process holds very many jobs or locks, each reconciliation compares a
+ * different subset.
  */
 export class BatchRunner {
   readonly participants: BatchParticipant[] = []
@@ -109,7 +109,7 @@ export class BatchRunner {
     this.#runLoop = undefined
   }
 
-  /** Runs one batch, and resolves to whether another may follow immediately. */
+  /** Runs one batch, and resolves to whether another can follow immediately. */
   async #runBatch(): Promise<boolean> {
     const { database, lease, keepMs } = this.#deps
     const isReconciliation = this.#isReconcileDue || lease.term === undefined

@@ -8,7 +8,7 @@ import type { SchemaInfo } from './wire.js'
 
 const log = createDebug('telepathine:queue')
 
-/** Statement timeout for version 1 of the SQL functions, which return all pages in a single result. */
+/** Timeout for paginated reads with version 1 of the SQL functions, which return all pages in a single result. */
 const longStatementTimeoutMs = 30_000
 /** Scales a statement's timeout with its size: the timeout grows by 1 ms for every this many bytes of arguments. */
 const bytesPerTimeoutMs = 1_000
@@ -16,8 +16,8 @@ const bytesPerTimeoutMs = 1_000
 const deadlockCode = '40P01'
 const serializationFailureCode = '40001'
 /**
- * Starts a `read committed` transaction. Its idle timeout releases the row locks of a process that stalls before
- * committing.
+ * `beginSql` starts a `read committed` transaction. It includes `idleTimeoutSql`, whose timeout releases the row locks
+ * of a process that stalls before committing.
  */
 const idleTimeoutSql = `set local idle_in_transaction_session_timeout = ${statementTimeoutMs}`
 const beginSql = `begin isolation level read committed; ${idleTimeoutSql}`

@@ -13,7 +13,7 @@ const maxIdsPerBatch = 200
 const jsonOverheadBytes = 200
 /**
  * If another transaction has locked a job, the write to that job is retried after a delay that doubles from
- * `minLockRetryMs` to `maxLockRetryMs`.
+ * `minLockRetryMs` to `maxLockRetryMs`, or to a higher limit if many jobs are locked.
  */
 const minLockRetryMs = 2
 const maxLockRetryMs = 250

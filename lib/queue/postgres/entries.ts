@@ -49,8 +49,8 @@ function createKeyLister({ select }: SqlClient): EngineValues['keys'] {
 }
 
 /**
- * Resolves to the identity of the database. It is empty if this role may not read the server's identifier, because
- * roles with different privileges would otherwise disagree about the same database.
+ * Resolves to the identity of the database. It is empty if this role isn't allowed to read the server's identifier,
+ * because roles with different privileges would otherwise disagree about the same database.
  */
 async function getDatabaseIdentity({ call, version }: SqlClient): Promise<string> {
   const [place = ''] = version === 1 ? [] : await call<string>('place', {})

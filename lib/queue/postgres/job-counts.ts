@@ -1,6 +1,6 @@
 /**
- * Counts jobs for the dashboard. The number of rows read grows with the number of job names, but not with the number of
- * jobs.
+ * Counts jobs for the dashboard. Counting stops at a limit, so the number of rows read is bounded for a given number of
+ * job names, however many jobs there are.
  */
 import type { CountedState, JobCounts } from '../engine.js'
 import type { SqlClient } from './database.js'
@@ -13,7 +13,7 @@ import { type Hex, maxPriority, hexToString } from './wire.js'
  * pass, and the factor by which the limit grows from one pass to the next.
  */
 const limitGrowthFactor = 10
-/** Maximum number of jobs that one counting pass may read, across all job names. It doesn't apply to the first pass. */
+/** Maximum number of jobs that one counting pass can read, across all job names. It doesn't apply to the first pass. */
 const maxScanned = 100_000
 
 /** The condition and column order of each index whose first column is `service`. */

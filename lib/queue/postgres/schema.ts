@@ -5,9 +5,9 @@
  * upgrade:
  *
  * - **To change or add a function**, increment `functionsVersion` in `wire.ts`. An upgrade installs all functions under
- *   new names, and leaves the old ones in place. Arguments and results may only gain fields, which the other side may
- *   ignore. A new schema therefore needs no old code, because `forwardersSql` and `proceduresSql` expose the current
- *   functions under their earlier names.
+ *   new names, and leaves the old ones in place. Arguments and results can only gain fields, and it must be safe for
+ *   the other side to ignore those fields. A new schema therefore needs no old code, because `forwardersSql` and
+ *   `proceduresSql` expose the current functions under their earlier names.
  * - **To add a table or an index**, append to `tableChanges` in `sql/tables.ts`, and increment `functionsVersion`.
  *   Earlier functions insert without naming columns, so prefer a new table to a new column. A new table also takes no
  *   lock.
@@ -83,9 +83,9 @@ const routines = inSchema('proc', 'pro')
 
 /**
  * Gives new objects the same owner and privileges as the schema's original objects, so that an upgrade doesn't lock any
- * role out of the queue. Only the owner and its members may run this. Procedures only call functions, with the caller's
- * privileges, so all roles may execute them. That is necessary because `grant … on all functions` doesn't cover
- * procedures.
+ * role out of the queue. Only the owner and its members can run this. Procedures only call functions, with the caller's
+ * privileges, so all roles are allowed to execute them. That is necessary because `grant … on all functions` doesn't
+ * cover procedures.
  */
 const copyPrivilegesSql = `
 select relowner::regrole::text into owner_name from ${relations} and relname = 'jobs';

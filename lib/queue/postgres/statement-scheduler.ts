@@ -5,7 +5,8 @@ import { type PgConnection, isReadOnlyError, toQueueError } from './connection.j
 import { DisconnectedError, StalledConnectionError, type ConnectionSlot } from './connection-slots.js'
 
 /**
- * If a statement takes this long to fail, the statements queued behind it fail too, instead of each timing out in turn.
+ * If a statement takes longer than this to fail, and the failure isn't transient, the statements queued behind it fail
+ * too, instead of each timing out in turn. An error from the server affects only statements of the same kind.
  */
 const slowFailureThresholdMs = 1_000
 /** Delay before each connection attempt during an outage. */

@@ -10,8 +10,8 @@ import type { SqlClient } from './database.js'
 import { hexToBytes, type Hex, type SchemaInfo, hexToString, toHex } from './wire.js'
 
 /**
- * Delay before retrying a write to a reserved key. A key is reserved for an update that has had repeated revision
- * conflicts.
+ * Delay before retrying a write to a reserved key. A key is reserved for an update that keeps conflicting with other
+ * writes; see `ItemChange.claim`.
  */
 const reservedKeyRetryDelayMs = 10
 

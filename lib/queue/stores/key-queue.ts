@@ -17,13 +17,13 @@ const maxBatchOperations = 1_000
 const maxBatchBytes = 4 << 20
 const maxConflicts = 1_000
 /**
- * How long an update may keep hitting revision conflicts before it reserves the key for its next attempt. Without a
+ * How long an update can keep hitting revision conflicts before it reserves the key for its next attempt. Without a
  * reservation, a process with lower latency to the server would always win.
  */
 const reserveKeyAfterMs = 50
 /**
- * Maximum attempts to release a reservation on a key. An attempt can fail only because an older update has reserved the
- * key.
+ * Maximum attempts to release a reservation on a key. An attempt is retried if another process has changed the key in
+ * the meantime.
  */
 const maxReleaseAttempts = 10
 
@@ -86,7 +86,7 @@ export class KeyQueue {
    */
   #appliedCount: number | undefined
 
-  /** @param onEmpty called when no operations are left. No more operations may be added after that. */
+  /** @param onEmpty called when no operations are left. Operations must not be added after that. */
   constructor(deps: StoreDeps, key: string, onEmpty: () => void) {
     this.#deps = deps
     this.#key = key

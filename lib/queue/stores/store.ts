@@ -11,7 +11,8 @@ import { checkString, maxKeyBytes, maxNameBytes, maxValueBytes } from './limits.
 
 /**
  * A property key for passing a previously read item to `update`. Set it on the update function, with the item that
- * `getWithItem` returned. The update then skips its initial read, unless the key has changed in the meantime.
+ * `getWithItem` returned. The update can then skip its initial read, and is retried if the key has changed in the
+ * meantime.
  *
  * @internal
  */

@@ -61,7 +61,7 @@ export class RecoveryChannel {
   readonly #server: LocalServer
   readonly #sequences: SequenceTracker
   readonly #openedAt: number
-  /** The servers that have sent a recovery message. A failed server is kept in the set, because it may return. */
+  /** The servers that have sent a recovery message. A failed server is kept in the set, because it might return. */
   readonly #respondingServers = new Set<string>()
   readonly #pendingRequests = new Map<
     number,
@@ -86,13 +86,13 @@ export class RecoveryChannel {
 
   /**
    * Whether this is the only server that takes part in recovery. False if another server responds to recovery messages,
-   * or if a peer has just joined and its servers may still be unknown.
+   * or if a peer has just joined and its servers might still be unknown.
    */
   get isAlone(): boolean {
     return this.servers.length === 0 && !this.#hub.hasRecentJoiner
   }
 
-  /** Whether this server may not have discovered the others yet. */
+  /** Whether this server started so recently that it might not have discovered the other servers yet. */
   get isJoining(): boolean {
     return this.#hub.clock.now() - Math.max(this.#openedAt, this.#hub.startedAt) < discoveryWindowMs
   }
@@ -146,7 +146,7 @@ export class RecoveryChannel {
   handleServerLost(uid: string): void {
     for (const { to, end } of this.#pendingRequests.values()) if (to === uid) end()
     if (this.positionRetentionMs === 0 || this.#sequences.lastSequence(uid) === 0) return
-    // Exchange sequence numbers with the remaining servers, because the lost server's last packets may have reached
+    // Exchange sequence numbers with the remaining servers, because the lost server's last packets might have reached
     // only some of them. Defer this to a microtask, because a server whose message stream has merely restarted
     // reappears immediately.
     queueMicrotask(() => {
@@ -170,7 +170,7 @@ export class RecoveryChannel {
 
   /**
    * Called when another server reports packets that this server hasn't received. Waits before treating them as lost,
-   * because they may still be in flight, even if their sender is unknown.
+   * because they might still be in flight, even if their sender is unknown.
    */
   #expectPackets([uid, number, ageMs]: SenderPosition): void {
     if (number <= (this.#expectedSequences.get(uid) ?? 0)) return

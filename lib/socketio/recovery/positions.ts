@@ -33,7 +33,7 @@ const maxSenders = 4_096
  * Tracks the latest sequence number from each server, and detects gaps. Every server numbers its packets consecutively.
  */
 export class SequenceTracker {
-  /** Called before the packet that follows a gap is delivered. */
+  /** Called when a gap is detected, before any packet that follows the gap is delivered. */
   onGap: (gap: PacketGap) => void = () => undefined
   readonly #uid: string
   readonly #clock: Clock
@@ -64,7 +64,7 @@ export class SequenceTracker {
     this.#sequence++
   }
 
-  /** Records the send time of a local packet that other servers' clients may receive. */
+  /** Records the send time of a local packet that other servers' clients might receive. */
   recordSendTime(): void {
     this.#lastSentAt = this.#clock.now()
   }

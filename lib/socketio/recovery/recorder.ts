@@ -27,7 +27,7 @@ export function isOffset(value: string): boolean {
 
 /** Decodes a stored packet into the event name, its arguments and the offset. */
 export function toReplayArguments({ bytes, offset }: StoredPacket): unknown[] {
-  // Copy the bytes, because decoded binary data may share memory with them.
+  // Copy the bytes, because decoded binary data can share memory with them.
   const [data, flags] = decodeMessage(Buffer.from(bytes))!
   return [...fromPayload({ data, flags } as Payload), offset]
 }
@@ -142,7 +142,7 @@ export class SessionRecorder {
 
   #trackSequence(uid: string, number: number, { rooms }: Audience): void {
     if (uid !== this.#uid) return this.#sequences.recordArrival(uid, number)
-    // Don't record a send time for `socket.emit`, which is irrelevant to other servers' clients. A new server may emit
+    // Don't record a send time for `socket.emit`, which is irrelevant to other servers' clients. A new server can emit
     // to its own clients before it has discovered the other servers, which must not treat those packets as lost.
     if (rooms.size !== 1 || !this.#adapter.sids.has([...rooms][0]!)) this.#sequences.recordSendTime()
   }

@@ -42,8 +42,8 @@ const maxPrivateIdLength = 64
  * Implements Socket.IO's connection state recovery for one namespace on one server.
  *
  * Each client's session is held by a single server, which stores every packet for that client in the session. When the
- * client reconnects to a different server, the session moves there. A session is discarded as soon as one of its
- * packets may be missing.
+ * client reconnects to a different server, the session moves there. A session that might be missing a packet is never
+ * recovered.
  */
 export class SessionRecovery {
   readonly recorder: SessionRecorder
@@ -126,8 +126,8 @@ export class SessionRecovery {
       const holder = lookup.holders.get(pid)
       if (this.#hasSession(pid)) await this.#transfers.catchUp([pid], lookup.silent)
       else if (holder !== undefined) {
-        // Extend the deadline as long as transfers make progress. A response has a size limit, so it may contain only
-        // other clients' sessions, and this one has to be requested again.
+        // Extend the deadline as long as transfers make progress. A response has a size limit, so it might contain only
+        // other clients' sessions, in which case this session has to be requested again.
         if (await this.#transfers.fetch(holder, [[pid, offset]], lookup)) end = this.#clock.now() + recoveryTimeoutMs
       } else if (lookup.isAlone && this.#channel.isJoining) continue
       // Look twice, because a single lookup can miss a session that is moving between servers.

@@ -24,22 +24,23 @@ export function matchesAudience({ rooms, except }: Audience, joined: Iterable<st
 }
 
 /**
- * The state of one client in one namespace, across reconnections, including the packets that it may not have received.
+ * The state of one client in one namespace, across reconnections, including the packets that it might not have
+ * received.
  */
 export class ClientSession {
   readonly sid: string
-  /** The private session ID, which only the client knows. */
+  /** The private session ID. Unlike `sid`, it is never revealed to other clients. */
   readonly pid: string
   /** When the client first connected. */
   readonly since: number
   /**
-   * `away` means disconnected. `resuming` lasts from when a recovery is granted until the middleware has accepted the
-   * socket.
+   * The connection state. It is `away` while the client is disconnected, and `resuming` while the client has recovered
+   * its session but the middleware hasn't accepted its socket yet.
    */
   state: 'connected' | 'away' | 'resuming' = 'connected'
   /**
-   * For a disconnected client, the time at which the session expires. For a connected client, the time before which no
-   * stored packets are pruned.
+   * For a disconnected client, the time at which the session expires. For a connected client, pruning of old packets is
+   * postponed until this time.
    */
   until = 0
   /** `rooms` and `data` hold the socket's rooms and `socket.data` while the client isn't connected. */
@@ -52,7 +53,7 @@ export class ClientSession {
    * from that offset.
    */
   baseOffset = ''
-  /** Whether packets may be missing, in which case the session is discarded when its connection closes. */
+  /** Whether packets might be missing, in which case the session is discarded when its connection closes. */
   mayHaveGaps = false
   /** The number of packets that were replayed before the socket was connected. */
   replayedCount = 0
@@ -77,7 +78,7 @@ export class ClientSession {
   }
 
   /**
-   * Whether this client may be affected by lost packets from the server `uid`. `number` and `sentAt` are the sequence
+   * Whether this client might be affected by lost packets from the server `uid`. `number` and `sentAt` are the sequence
    * number and send time of the last lost packet.
    */
   mayNeedPackets(uid: string, number: number, sentAt: number): boolean {

@@ -34,7 +34,7 @@ interface PendingChange {
 /** How long the server that holds a session waits for in-flight packets that another server has already received. */
 const catchUpTimeoutMs = recoveryTimeoutMs - 1_000
 const pollIntervalMs = 5
-/** How long a packet without a sequence number may still be in flight to one server after it has reached another. */
+/** How long a packet without a sequence number might still be in flight to one server after it has reached another. */
 const unsequencedPacketWindowMs = 30_000
 
 /**

@@ -20,7 +20,7 @@ export class ChunkStream<T> implements ValueStream<T>, ResultSink {
   readonly #costs: number[] = []
   #source: ChunkSource | undefined
 
-  /** Attaches the stream to its call, which may have already ended. */
+  /** Attaches the stream to its call, which might have already ended. */
   attach(source: ChunkSource): void {
     this.#source = source
   }

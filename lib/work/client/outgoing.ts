@@ -127,7 +127,7 @@ export class OutgoingCall implements DeadlineItem, AttemptHistory, RoutedCall {
   /** Cancels the delay before the next attempt, or the wait for probe responses. */
   cancelDelay: (() => void) | undefined
   /**
-   * Earlier attempts whose workers are unresponsive but may still respond. Each attempt is represented by a separate
+   * Earlier attempts whose workers are unresponsive but might still respond. Each attempt is represented by a separate
    * `OutgoingCall`, which is registered in that worker's session and whose `original` points to this call.
    */
   earlierAttempts: Set<OutgoingCall> | undefined

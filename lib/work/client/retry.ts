@@ -42,8 +42,9 @@ const maxLostAttempts = 3
 const backoffBaseMs = 50
 
 /**
- * Decides what to do after a failed attempt. A call that never started is retried on another worker. A call that may
- * have been executed is retried only if it is idempotent and the caller hasn't received any output.
+ * Decides what to do after a failed attempt. If the worker was busy, unreachable or no longer serving the name, the
+ * call is retried on another worker, within the retry limits. Other rejections are final. A call that might have been
+ * executed is retried only if it is idempotent and the caller hasn't received any output.
  */
 export function decideRetry(failure: AttemptFailure, history: AttemptHistory, budget: RetryBudget): RetryDecision {
   if (failure.kind === 'lost') {
@@ -84,7 +85,7 @@ const maxTokens = 100
 const initialTokens = 20
 /**
  * `smoothingFactor` is the weight of the latest response in the moving average of busy responses. Retries stop while
- * that average exceeds `maxBusyRatio`.
+ * that average exceeds `maxBusyResponseRatio`.
  */
 const smoothingFactor = 0.02
 const maxBusyResponseRatio = 0.5

@@ -56,10 +56,11 @@ export class StickyQueues {
  *
  * A worker admits calls as they arrive, without acknowledging them. While it has free slots, calls are sent
  * immediately. Otherwise, they are sent in batches of one frame each. The worker reads a frame in a single event loop
- * iteration, so no slot can become free between two calls in the frame. Each batch is followed by a probe, whose
- * response arrives after all of that batch's rejections.
+ * iteration, so no slot can become free between two calls in the frame. A batch is followed by a probe, whose response
+ * arrives after all of that batch's rejections.
  *
- * Ordering doesn't depend on the probe, because a rejected call is never resent if a later call may have been admitted.
+ * Ordering doesn't depend on the probe, because a rejected call isn't resent to the same worker if a later call might
+ * have been admitted.
  */
 export class StickyQueue implements OrderedCallQueue {
   readonly #deps: StickyQueueDeps
@@ -158,7 +159,7 @@ export class StickyQueue implements OrderedCallQueue {
 
   /**
    * Schedules the next batch of calls. It first waits for the end of this event loop iteration, because the incoming
-   * frame may contain more rejections, which can make a probe unnecessary.
+   * frame might contain more rejections, which can make a probe unnecessary.
    */
   #scheduleNextBatch(): void {
     if (!this.#isSendingPaused) this.#cancelWait = this.#deps.clock.soon(() => this.#awaitRejections())
@@ -217,7 +218,7 @@ export class StickyQueue implements OrderedCallQueue {
 
   /**
    * Adjusts the batch size limit. If the worker admitted the whole last batch, the limit doubles. Otherwise, it drops
-   * to the number of calls admitted.
+   * to the number of calls admitted, but not below 1.
    */
   #adaptWindow(): void {
     const admitted = this.#sentInBatch - this.#requeuedInBatch

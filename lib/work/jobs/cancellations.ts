@@ -74,7 +74,7 @@ export class Cancellations {
       await settlement.settleCancelled(delivery, decodeJob(delivery.bytes))
       return true
     }
-    // Check that the cancellation is stored in this peer's own queue. The requesting peer may use a different queue,
+    // Check that the cancellation is stored in this peer's own queue. The requesting peer might use a different queue,
     // where another job with the same key has the same token.
     const stored = isStored
       ? engine.outcome(token)
@@ -86,7 +86,7 @@ export class Cancellations {
 
   /**
    * If `stored` is a cancellation outcome, returns a promise that resolves once no live peer is running the job's
-   * handler. Otherwise, returns undefined.
+   * handler, or once `isOver` returns true. Otherwise, returns undefined.
    */
   waitForHandlerExit(token: string, stored: Uint8Array, isOver: () => boolean): Promise<void> | undefined {
     const outcome = isSuccess(stored) ? undefined : decodeOutcome(stored)

@@ -15,11 +15,11 @@ const discoveryTimeoutMs = 5_000
 
 /**
  * Tracks the jobs that this peer holds (that are running here or waiting for a slot), and its claims on deliveries that
- * may be duplicates.
+ * might be duplicates.
  *
- * A delivery may be a duplicate if the engine lost contact with an earlier consumer, which could still be running the
- * job. A peer may start such a job only if no live peer holds it. It records its claim before querying the others, so
- * that if two peers query each other, at least one of them sees the other's claim.
+ * A delivery might be a duplicate if the engine lost contact with an earlier consumer, which could still be running the
+ * job. A peer starts such a job only if no live peer holds it. It records its claim before querying the others, so that
+ * if two peers query each other, at least one of them sees the other's claim.
  */
 export class JobClaims {
   readonly #port: PeerPort
@@ -31,8 +31,8 @@ export class JobClaims {
    */
   readonly #heldJobTokens = new Set<string>()
   /**
-   * The deliveries that this peer has claimed because they may be duplicates, by job token. The services' `concurrency`
-   * options limit the size of this map.
+   * The deliveries that this peer has claimed because they might be duplicates, by job token. The services'
+   * `concurrency` options limit the size of this map.
    */
   readonly #claimedDeliveries = new Map<string, Delivery>()
   readonly #startedAt: number
@@ -64,9 +64,9 @@ export class JobClaims {
   }
 
   /**
-   * Claims a delivery that may be a duplicate, querying the other peers repeatedly if necessary. Resolves to:
+   * Claims a delivery that might be a duplicate, querying the other peers repeatedly if necessary. Resolves to:
    *
-   * - `free` if this peer may start the job.
+   * - `free` if this peer can start the job.
    * - `over` if the job has already finished or the delivery is outdated.
    * - `closed` if the consumer has closed in the meantime.
    */

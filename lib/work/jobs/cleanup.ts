@@ -78,8 +78,7 @@ export class DeadLetterCleanup {
       const fresh = letters.filter(({ token }) => !seen.has(token))
       for (const { token } of fresh) seen.add(token)
       for (let at = 0; at < fresh.length; at += batchSize) yield fresh.slice(at, at + batchSize)
-      // RabbitMQ counts duplicates toward the limit, so a list that is slightly shorter than the limit may still be
-      // truncated.
+      // RabbitMQ counts duplicates toward the limit, so a list that is shorter than the limit might still be truncated.
       if (letters.length < limit / 2) return
       if (fresh.length <= limit / 2) limit *= 2
     }

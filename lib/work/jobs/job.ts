@@ -18,7 +18,7 @@ const formatVersion = 1
  */
 const versionWithDependencies = 2
 /**
- * The index of the first predecessor token among a job record's fields. Predecessors are the jobs in the `after`
+ * The index of the first dependency's token among a job record's fields. Dependencies are the jobs in the `after`
  * option.
  */
 const firstDependencyIndex = 12
@@ -62,7 +62,7 @@ export interface JobRecord {
   readonly trace: Uint8Array | undefined
   readonly input: StoredValue
   /**
-   * The tokens of the jobs that must succeed first. If set, the job is encoded with {@link versionWithPredecessors}.
+   * The tokens of the jobs that must succeed first. If set, the job is encoded with {@link versionWithDependencies}.
    */
   readonly after?: readonly string[] | undefined
 }
@@ -150,7 +150,7 @@ export function decodeOutcome(stored: Uint8Array): JobOutcome | undefined {
 
 /** Decodes an input or result. If the value is stored as a blob, pass the blob's bytes as `blob`. */
 export function decodeStoredValue({ format, bytes }: StoredValue, blob: Uint8Array | undefined): unknown {
-  // Copy a raw binary value. User code may read its entire underlying `buffer`, which would otherwise expose the rest
+  // Copy a raw binary value. User code can read its entire underlying `buffer`, which would otherwise expose the rest
   // of the record.
   const source = blob ?? (format === PayloadFormat.encoded ? bytes : Buffer.from(bytes))
   return decodePayload(source, format, 0, source.length)
@@ -158,8 +158,8 @@ export function decodeStoredValue({ format, bytes }: StoredValue, blob: Uint8Arr
 
 /** Creates the error that users receive for a failed job. */
 export function jobError({ code, message, peer, record, attempt }: JobFailure): TelepathineError {
-  // `ERR_ABORTED` may mean that the job was discarded as a dead letter, in which case it has run. With `ERR_DENIED`,
-  // the job is considered executed only if it had an earlier attempt.
+  // `ERR_ABORTED` can mean that the job was discarded as a dead letter, in which case it has probably run. With
+  // `ERR_DENIED`, the job is considered executed only if it had an earlier attempt.
   const hasStarted = code === 'ERR_HANDLER' || code === 'ERR_PEER_LOST' || code === 'ERR_ABORTED'
   return new CallError(code, message, {
     peer,

@@ -11,8 +11,8 @@ type ConsumptionStatus = 'consumed' | 'waiting' | 'unknown'
 
 /**
  * Detects a forgotten `durable: true`. It warns if this peer serves a name without that option, and enqueues a job with
- * that name that nothing consumes. Each job name causes at most one warning. The check is delayed, because a worker may
- * be about to join the cluster, or may use the queue without being a cluster member.
+ * that name that nothing consumes. Each job name causes at most one warning. The check is delayed, because a worker
+ * might be about to join the cluster, or might use the queue without being a cluster member.
  */
 export class MissingConsumerCheck {
   readonly #port: PeerPort

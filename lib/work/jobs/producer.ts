@@ -55,7 +55,7 @@ export class JobProducer {
     } catch (error) {
       const code = error instanceof TelepathineError ? error.code : 'ERR_QUEUE'
       this.enqueueOutcomes.add(name, code)
-      // An error in the user's transaction may be unrelated to the queue, so it doesn't count against the queue's
+      // An error in the user's transaction might be unrelated to the queue, so it doesn't count against the queue's
       // health.
       if (code === 'ERR_QUEUE' && settings.client === undefined) this.#health.reportFailure(error)
       throw error

@@ -10,7 +10,7 @@ const queuesByClock = new WeakMap<Clock, QuarantineQueue>()
 
 /**
  * Ensures that a process starts quarantined jobs (those suspected of crashing their workers) one at a time. Each engine
- * delivers only one at a time, but a process may have several queues open, and a delivered job may start late.
+ * delivers only one at a time, but a process can have several queues open, and a delivered job can start late.
  */
 export class QuarantineQueue {
   readonly #slot: QuarantineSlot<Delivery>
@@ -26,7 +26,7 @@ export class QuarantineQueue {
     this.#slot = new QuarantineSlot(clock, () => this.#startNext())
   }
 
-  /** Calls `proceed` once this job may start, which can happen synchronously. */
+  /** Calls `proceed` once this job is allowed to start, which can happen synchronously. */
   enter(delivery: Delivery, proceed: () => void): void {
     this.#waiting.set(delivery, proceed)
     if (this.#slot.isFree) this.#startNext()

@@ -114,7 +114,8 @@ export class JobSettlement {
   }
 
   /**
-   * Settles a job whose outcome can't be stored even though the engine is working, so that the job isn't held forever.
+   * Settles a job whose outcome can't be stored even though the engine is working, so that the job doesn't stay
+   * assigned to this worker forever.
    */
   async handleUnstorableOutcome({ delivery, job, phase }: JobCall, cause: unknown): Promise<void> {
     const hasSucceeded = phase === 'succeeded'

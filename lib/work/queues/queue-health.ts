@@ -3,7 +3,7 @@ import { formatReport } from '../../common/warnings.js'
 import { type Finding, shortErrorMessage } from '../../peer/health/problems.js'
 import type { Queue } from '../../queue/queue.js'
 
-/** The interval between probes, which is also the time that each probe has to complete. */
+/** The interval between probes. A probe that gets no response within two intervals is reported as a failure. */
 const probeIntervalMs = 5_000
 /** How long the queue is reported as failing after its last failure. */
 const problemDurationMs = 2.5 * probeIntervalMs
@@ -80,7 +80,7 @@ export class QueueHealth {
     return {
       kind: 'queue',
       subject: '',
-      // Strip any additional servers and the query string, because they may contain a password.
+      // Strip any additional servers and the query string, because they might contain a password.
       cause: `the queue ${url.replace(/[,?].*/s, '')} is failing`,
       detail,
       remedy: url.startsWith('file:')

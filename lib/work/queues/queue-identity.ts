@@ -21,7 +21,7 @@ const maxAdvertisedElections = 50
 const maxEncodedBytes = 16_384
 /**
  * How long two peers must advertise different queue identities before that is reported. When an identity changes, peers
- * may read the new one up to five seconds apart.
+ * can read the new one up to five seconds apart.
  */
 const mismatchDelayMs = 6_000
 

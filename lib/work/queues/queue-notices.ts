@@ -35,7 +35,7 @@ const maxNamesPerFrame = 80
 const receiversPerDelayMs = 4
 
 /**
- * Sends and receives queue notifications for one peer. It outlives the queue, because frames may still arrive after the
+ * Sends and receives queue notifications for one peer. It outlives the queue, because frames can still arrive after the
  * queue has closed.
  */
 export class QueueNotices implements PeerObserver {
@@ -49,8 +49,8 @@ export class QueueNotices implements PeerObserver {
   readonly #processesByPeer = new Map<string, { readonly id: string; readonly site: string }>()
   readonly #livePeers = new Set<string>()
   /**
-   * The peers that were declared dead, each with its queue engine's process ID. An entry is removed once a refused
-   * connection confirms that the process has exited.
+   * The peers that were declared dead, each with its queue engine's process ID. An entry is removed when a refused
+   * connection confirms that the process has exited, or when the peer comes back or is forgotten.
    */
   readonly #failedPeers = new Map<string, string>()
   #engine: EngineNotices | undefined
@@ -186,7 +186,7 @@ function encodeFrame(fields: readonly unknown[]): Uint8Array[] {
 
 /**
  * Decodes a notification frame. Returns undefined if it is malformed. Extra fields are ignored, because newer releases
- * may add some.
+ * might add some.
  */
 function readFrame(bytes: Uint8Array): QueueNotice | undefined {
   const isStringArray = (list: unknown): list is string[] =>

@@ -3,7 +3,7 @@
  * messages.
  */
 const advertisementsPerMs = 5 / 1_000
-/** The number of advertisements that may exceed the rate limit before throttling starts. */
+/** The number of advertisements that can exceed the rate limit before throttling starts. */
 const advertisementBurst = 12
 /**
  * The maximum priority that an advertisement gains from a change in the worker's load. It also gains one point of
@@ -63,7 +63,7 @@ export class AdvertisementBudget {
     )
   }
 
-  /** Whether a worker may advertise its update now. */
+  /** Whether a worker is allowed to advertise its update now. */
   allows({ inflight, previousInflight, ageMs, statusChange }: LoadUpdate, now: number): boolean {
     // A load of n calls fluctuates randomly by about the square root of n, so measure the change relative to that
     // noise.

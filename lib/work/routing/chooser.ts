@@ -61,8 +61,8 @@ export class EndpointChooser {
     const { policy } = routing
     let endpoints = this.candidates(service, routing)
     if (triedPeers !== undefined) endpoints = endpoints.filter(({ peer }) => !triedPeers.has(peer))
-    // Sticky routing ignores the circuit breaker, because a routing key may move to another worker only when workers
-    // join or leave.
+    // Sticky routing ignores the circuit breaker, because a routing key must stay with its worker until workers join or
+    // leave.
     if (endpoints.length > 1 && typeof policy !== 'object') endpoints = this.filterHealthy(endpoints)
     if (typeof policy === 'function') return runSelector(call, policy, endpoints)
     return choose(policy, endpoints, this.#random, () => this.#nextRoundRobinIndex(service))
@@ -73,7 +73,7 @@ export class EndpointChooser {
     return this.candidates(service, routing).length > 1
   }
 
-  /** Filters out the endpoints that the circuit breaker has ejected. */
+  /** Filters out the endpoints that the circuit breaker has ejected, unless more than half of them are ejected. */
   filterHealthy(endpoints: readonly Endpoint[]): readonly Endpoint[] {
     if (this.#ejectedUntil === -Infinity) return endpoints
     const now = this.#clock.now()
@@ -82,7 +82,10 @@ export class EndpointChooser {
     return endpoints
   }
 
-  /** Records a failed call. After several consecutive failures, the circuit breaker ejects the endpoint. */
+  /**
+   * Records a failed call. After several consecutive failures, the circuit breaker ejects the endpoint, unless more
+   * than half of the service's endpoints would then be ejected.
+   */
   recordFailure(service: string, endpoint: Endpoint): void {
     if (!endpoint.health.recordFailure()) return
     const now = this.#clock.now()

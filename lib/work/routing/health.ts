@@ -4,7 +4,7 @@
 const maxFailures = 5
 /**
  * An endpoint's first ejection lasts `initialEjectionMs`. Each subsequent one lasts twice as long, up to
- * `maxEjectionMs`.
+ * `maxEjectionMs`, until a successful call resets the duration.
  */
 const initialEjectionMs = 10_000
 const maxEjectionMs = 300_000
@@ -55,7 +55,7 @@ export function withoutEjected<E extends WithHealth>(endpoints: readonly E[], no
   return kept.length * 2 < endpoints.length ? endpoints : kept
 }
 
-/** Whether the circuit breaker can eject one more endpoint. At most half of the endpoints may be ejected. */
+/** Whether the circuit breaker can eject one more endpoint without exceeding half of the endpoints. */
 export function mayEject(endpoints: readonly WithHealth[], now: number): boolean {
   const ejected = endpoints.filter(({ health }) => health.isEjected(now)).length
   return (ejected + 1) * 2 <= endpoints.length

@@ -15,8 +15,8 @@ const maxStallMs = 300_000
 /** A forward jump of the clock is accepted only after it has persisted for this long. */
 const clockJumpConfirmDelayMs = 5_000
 /**
- * How far in the future a schedule's last run may be before a clock is considered wrong. The wrong clock may be this
- * peer's or the one that enqueued the run.
+ * How far in the future a schedule's last run can be before a clock is considered wrong. The wrong clock could be this
+ * peer's or that of the peer that enqueued the run.
  */
 const clockSkewToleranceMs = 60_000
 const maxGaps = 4
@@ -141,7 +141,7 @@ function openGap({ lastMs, gaps }: ScheduleProgress, gap: ScheduleGap, afterMs: 
 
 /**
  * Returns the schedule's gaps (periods of skipped runs), with `isOpen` set to false on each. Adds a new gap from
- * `lastMs` to `untilMs` if that period is longer than `clockSkewToleranceMs`.
+ * `lastMs` to `untilMs` if that period is longer than `clockSkewToleranceMs`. Only the latest `maxGaps` gaps are kept.
  */
 function closeAndAddGap({ lastMs, gaps }: ScheduleProgress, untilMs: number): ScheduleGap[] {
   const added = untilMs - lastMs > clockSkewToleranceMs ? [{ afterMs: lastMs, untilMs }] : []

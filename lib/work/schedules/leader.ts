@@ -82,7 +82,7 @@ class LeaderCandidate {
   start(): void {
     if (this.#controller !== undefined) return
     const { signal } = (this.#controller = new AbortController())
-    // Wait for the previous campaign, because its leader function may still be running.
+    // Wait for the previous campaign, because its leader function might still be running.
     this.#campaignEnded = this.#campaignEnded.then(() => this.#campaign(signal))
   }
 

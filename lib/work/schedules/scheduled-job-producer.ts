@@ -97,9 +97,9 @@ export class ScheduledJobProducer {
   async #cancelUnclaimed(name: string, tokens: readonly string[], expiredAt: number): Promise<void> {
     const states = await Promise.all(tokens.map((token) => isUnfinished(this.#engine, token)))
     const left = tokens.filter((_, at) => states[at])
-    // Cancel nothing if any job with this name is running, because the running job may be one of `tokens` that started
-    // before it expired. If no job was running after `expiredAt`, it is safe to cancel, because an expired job can't
-    // start.
+    // Cancel nothing if any job with this name is running, because the running job might be one of `tokens` that
+    // started before it expired. If no job was running after `expiredAt`, it is safe to cancel, because an expired job
+    // can't start.
     if (left.length === 0 || (await this.#getRunningJobNames(expiredAt)).has(name)) return
     // The job may have had earlier attempts, so the outcome must not claim that it was never executed.
     const outcome = encodeOutcome({

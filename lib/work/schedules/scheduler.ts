@@ -28,7 +28,7 @@ const log = createDebug('telepathine:work')
 /** Maximum number of schedules processed concurrently. Their disk writes are batched. */
 const maxConcurrentSchedules = 250
 
-/** The maximum time before this peer notices a schedule that another peer has defined. */
+/** How often to poll the queue for schedules that other peers have defined or changed. */
 const pollIntervalMs = 5_000
 /** Jitter that staggers the peers' checks, so that usually only one of them tries to enqueue a job. */
 const jitterMs = 50
@@ -282,7 +282,7 @@ export class Scheduler {
     this.#scheduleTick(Math.min(startedAt + nextMs - nowMs, this.#nextPollAt) - clock.now())
   }
 
-  /** Enqueues a schedule's due jobs. Resolves to the time at which more may be due. Never rejects. */
+  /** Enqueues a schedule's due jobs. Resolves to the time at which to check the schedule again. Never rejects. */
   async #enqueueDue(id: string): Promise<number> {
     try {
       const schedule = this.#isRunning ? await this.#store.read(id) : undefined
@@ -353,8 +353,9 @@ export class Scheduler {
 type Settings = ReturnType<typeof parseScheduleOptions>
 
 /**
- * Returns the initial progress for a new schedule definition. Normally, the schedule starts now. If all of its runs are
- * in the past, it starts just before the final one, so that the `missed` option decides whether that run is enqueued.
+ * Returns the initial progress for a new schedule definition. Normally, the schedule starts now. If its times are new
+ * or changed and all lie in the past, it starts just before the final one, so that the `missed` option decides whether
+ * that run is enqueued.
  */
 function initialProgress(
   known: Schedule | undefined,

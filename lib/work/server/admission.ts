@@ -50,7 +50,8 @@ export class AdmissionQueue<T> {
   /**
    * Like {@link admit}, but ignores the queue limit. Use it for items whose number is limited elsewhere.
    *
-   * @param isUrgent whether the item has priority. Every second slot that becomes free goes to an urgent item.
+   * @param isUrgent whether the item has priority. While urgent items are queued, they get at least every second slot
+   *   that becomes free.
    */
   enter(item: T, isUrgent = false): Exclude<AdmissionDecision, 'full'> {
     if (this.running < this.concurrency) {
@@ -82,7 +83,7 @@ export class AdmissionQueue<T> {
     return this.#queue.delete(item)
   }
 
-  /** The estimated time until a slot or a place in the queue becomes free, from 1 to 10,000 ms. */
+  /** The estimated time until the current queue has drained and a new call would get a slot, from 1 to 10,000 ms. */
   get retryAfterMs(): number {
     const ms = (this.#meanDurationMs * (this.#queue.size + 1)) / this.concurrency
     return Math.min(Math.max(1, Math.ceil(ms)), 10_000)

@@ -36,10 +36,10 @@ export function outsideHandler<R>(run: () => R): R {
 /**
  * Returns the rejection reason for a `TelepathineError` that a handler throws to reject its call:
  * - `ERR_DENIED`: The caller is denied access.
- * - `ERR_DRAINING`: Another worker may take the call.
+ * - `ERR_DRAINING`: The call can be retried on another worker.
  * - `ERR_PEER_LOST`: The call is treated as if its worker had been lost.
  *
- * Returns undefined for other errors, including errors from calls that the handler made.
+ * Returns undefined for other errors, including a `CallError` from a call that the handler made.
  */
 export function toRejection(thrown: unknown): RejectionReason | undefined {
   try {

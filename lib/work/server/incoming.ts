@@ -53,7 +53,7 @@ export interface IncomingDeps {
   onUnreadValue(call: IncomingCall): void
   /** Resolves in a later event loop iteration. */
   nextIteration(): Promise<void>
-  /** Yields if handlers have blocked the event loop, so that values can be sent and cancellations received. */
+  /** Yields if handlers have blocked the event loop, so that stream chunks can be sent and cancellations received. */
   yieldIfBlocked(): Promise<void> | undefined
 }
 
@@ -105,7 +105,7 @@ export class IncomingCall implements DeadlineItem, HandlerContext, Indexed {
   gate: StartGate | undefined
   /** Whether the caller is still waiting for messages about this call. */
   isCallerWaiting = true
-  /** Whether the call has ended. Its handler may still be running. */
+  /** Whether the call has ended. Its handler might still be running. */
   hasEnded = false
   /**
    * `hasStarted` is set when the handler starts, `returnedStream` when it returns a generator or stream, and
@@ -219,7 +219,7 @@ export class IncomingCall implements DeadlineItem, HandlerContext, Indexed {
       return ++this.chunkCount % maxUnreadValues === 0 ? this.#deps.nextIteration() : this.#deps.yieldIfBlocked()
     }
     if (!this.isCallerWaiting) {
-      // A handler may keep running after its caller is lost, but one that emits values forever must not keep its slot.
+      // A handler can keep running after its caller is lost, but one that emits values forever must not keep its slot.
       if (++this.#unreadValues <= maxUnreadValues) return
       throw new TelepathineError('ERR_PEER_LOST', `the caller ${this.session.name} was lost`)
     }
@@ -309,7 +309,7 @@ export class ServedCall implements Call {
   emit(chunk: unknown): Promise<void> {
     const call = this.#call
     const sent: Promise<void> = call.emit(chunk).catch((error: unknown) => {
-      // Mark the rejection as handled if the caller has gone away, because the handler may not be awaiting `emit`.
+      // Mark the rejection as handled if the caller has gone away, because the handler might not be awaiting `emit`.
       if (!call.isCallerWaiting) sent.catch(() => undefined)
       throw error
     })

@@ -35,7 +35,7 @@ interface ReadResult {
 /** Wraps a generator, stream or async iterable that a handler returned. Returns undefined for any other value. */
 export function toValueSource(value: unknown): ValueSource | undefined {
   if (typeof value !== 'object' || value === null) return undefined
-  // Use a reader, because calling `return` on a stream's iterator waits for the pending read, which may never finish.
+  // Use a reader, because calling `return` on a stream's iterator waits for the pending read, which might never finish.
   if (Symbol.asyncIterator in value && value instanceof ReadableStream) {
     const reader = value.getReader()
     return { isReadable: true, next: () => reader.read(), close: () => reader.cancel() }
@@ -58,8 +58,8 @@ function isReadable(value: Partial<Readable>): value is Readable {
 }
 
 /**
- * Emits the values from a source, and resolves to its return value. Rejects as soon as the call is aborted, even in the
- * middle of a read.
+ * Emits the values from a source, and resolves to its return value. If the call is aborted, even in the middle of a
+ * read, closes the source and rejects. The wait for the source to close is limited by the timeouts above.
  */
 export async function emitSourceValues(call: ValueSink, source: ValueSource, timers: Timers): Promise<unknown> {
   const { signal } = call

@@ -42,7 +42,7 @@ const maxErrors = 16
  * all other strings unchanged. Never throws.
  */
 export function toErrorRecord(thrown: unknown, withStack = false): ErrorRecord {
-  // The ancestors of the current error, which are tracked because causes may form a cycle.
+  // The ancestors of the current error, which are tracked because causes can form a cycle.
   const path = new Set<unknown>()
   let remaining = maxErrors
   const toLimitedString = (value: unknown, maxChars: number): string => describe(value, withStack).slice(0, maxChars)

@@ -10,8 +10,8 @@ import { thresholdHits, thresholds } from '../../common/pure/thresholds.js'
  */
 const maxAckThresholdBytes = 4 * maxFragmentBytes
 /**
- * The number of bytes after which this release sends an acknowledgment. It is low enough that the sender's window never
- * fills up.
+ * The number of bytes after which this release sends an acknowledgment. It is smaller than the sender's window, so the
+ * sender can keep sending while an acknowledgment is in transit.
  */
 const ackThresholdBytes = 2 * maxFragmentBytes
 
@@ -127,7 +127,7 @@ export class FragmentSender {
     for (;;) {
       const { isOpen } = this.#window
       // When the window is full, stop only if an acknowledgment is expected. Otherwise, sending could deadlock: the
-      // window may hold a few fragments from each of many values, none of which has enough bytes to trigger an
+      // window might hold a few fragments from each of many values, none of which has enough bytes to trigger an
       // acknowledgment.
       if (!isOpen && this.#transfers.some(isAckDue)) return
       const unsent = this.#transfers.filter(({ sentBytes, value }) => sentBytes < value.length)
@@ -169,7 +169,7 @@ export class FragmentReceiver {
   }
 
   /**
-   * Returns the number of bytes to acknowledge now, which may be 0. The last bytes are acknowledged only once the value
+   * Returns the number of bytes to acknowledge now, which can be 0. The last bytes are acknowledged only once the value
    * has been assembled.
    */
   takeAckBytes(): number {

@@ -88,7 +88,7 @@ export function isFromWorker(kind: number): boolean {
  * `telepathine:serve:refused` channel.
  */
 export const RejectionReason = {
-  /** All slots are taken, and the queue is full. */
+  /** All slots are taken and the queue is full, or another capacity limit such as `maxHeldBytes` has been reached. */
   busy: 1,
   /** The service is being withdrawn. */
   draining: 2,

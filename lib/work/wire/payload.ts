@@ -45,7 +45,7 @@ export class EncodedValue {
 }
 
 /**
- * Encodes a value. The returned bytes may be the value itself, or may be in a shared scratch buffer that the next
+ * Encodes a value. The returned bytes can be the value itself, or can be in a shared scratch buffer that the next
  * encoding overwrites.
  *
  * @throws TelepathineError `ERR_VALUE`, `ERR_TOO_LARGE`

@@ -2,8 +2,8 @@ import type { Clock } from '../../common/time/clock.js'
 import { MessageKind, readU32 } from './frame.js'
 
 /**
- * The caller is asked to confirm that it has received its responses after `confirmDelayMs`, or immediately once
- * `confirmAfterBytes` of them have accumulated.
+ * The caller is asked to confirm that it has received its responses after `confirmDelayMs`, or as soon as
+ * `confirmAfterBytes` of them have accumulated. Both triggers wait until any earlier confirmation has arrived.
  */
 const confirmDelayMs = 1_000
 const confirmAfterBytes = 32 * 1024

@@ -5,9 +5,9 @@ import { thresholdHits, thresholds } from '../../common/pure/thresholds.js'
  * Limits the number of unacknowledged fragment bytes in flight to one peer, because small messages have to wait behind
  * them.
  *
- * The window is twice the bandwidth-delay product, based on the shortest round trip. That is enough to keep a
- * connection busy, and any more would only wait in buffers. BBR sizes its window in the same way. The shortest round
- * trip is reset whenever nothing is in flight.
+ * The window is twice the bandwidth-delay product, based on the shortest round trip, and stays between `minWindowBytes`
+ * and `maxWindowBytes`. That is enough to keep a connection busy, and any more would only wait in buffers. BBR sizes
+ * its window in the same way. The shortest round trip is reset whenever nothing is in flight.
  */
 export class SendWindow {
   bytes = thresholds.minWindowBytes

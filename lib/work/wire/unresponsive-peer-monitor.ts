@@ -58,8 +58,9 @@ export class UnresponsivePeerMonitor {
   }
 
   /**
-   * Holds back a frame from the unresponsive peer. `deliver` is called once the peer's next heartbeat has marked it as
-   * alive. Otherwise, the application could get its result, make another call and find no worker.
+   * Holds back a frame from the unresponsive peer until its next heartbeat has marked it as alive. Otherwise, the
+   * application could get its result, make another call and find no worker. `deliver` is called earlier if
+   * `maxFrameHoldMs` or `maxHeldFrames` is reached, or if the connection opens or closes.
    */
   holdFrame(deliver: () => void): void {
     this.#unresponsiveMs = 0

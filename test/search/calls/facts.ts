@@ -10,7 +10,7 @@ export type CallFactData =
       readonly timeoutMs: number | undefined
       /** The delay until the call's signal aborts. */
       readonly abortMs: number | undefined
-      /** The total time that the caller may spend pausing between the values that it reads. */
+      /** The maximum total time that the caller pauses between the values that it reads. */
       readonly pausesMs: number
       readonly idempotent: boolean
       readonly key: string | undefined

@@ -9,7 +9,7 @@ export function generateCallLimits(random: Random): CallLimits {
 
 type CallTrait = 'fail' | 'select' | 'pieces' | 'burst' | 'block' | 'abort' | 'hang' | 'wait'
 
-/** Maximum total size of the calls in one command, in bytes. A single call may exceed it. */
+/** Maximum total size of the calls in one command, in bytes. A single call can exceed it. */
 const maxCommandBytes = 4 << 20
 
 /** Generates random call commands for a plan. */
@@ -76,7 +76,7 @@ export class CallGenerator {
   }
 
   /**
-   * Picks a random delay for a timeout or abort, which may fire at any stage of a call: in transit, between fragments,
+   * Picks a random delay for a timeout or abort, which can fire at any stage of a call: in transit, between fragments,
    * in the queue or in the handler.
    */
   #randomDelayMs(): number {

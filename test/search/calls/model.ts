@@ -139,7 +139,7 @@ export class CallModel implements SubModel {
     const truth = this.#truth
     const round = this.#round
     if (!round.isNetworkHealthy || truth.maxDelaySince(at) > maxUnresponsiveMs) return true
-    // A process that starts with a skewed clock may switch to a new incarnation while it is running.
+    // A process that starts with a skewed clock can switch to a new incarnation while it is running.
     const hasChanged = (process: ProcessState): boolean =>
       !process.isRunning || process.startedAt > at || (truth.hasClockSkew && !truth.startedBeforeRound(process))
     return hasChanged(caller) || workers.some(hasChanged)
@@ -156,8 +156,9 @@ export class CallModel implements SubModel {
   }
 
   /**
-   * Checks that every accepted push ran. The caller doesn't learn which worker accepted a push, so a push is exempt if
-   * any worker was killed after it was sent.
+   * Checks that every accepted push ran, unless a timeout or a shutdown dropped it and the workers counted it as
+   * dropped. The caller doesn't learn which worker accepted a push, so a push is also exempt if any worker was killed
+   * after it was sent.
    */
   #checkPushes(): void {
     const { accepted, killedAt, stoppedAt, dropped } = this.#round
@@ -201,7 +202,7 @@ class RoundState {
     if (fact.is === 'started' || fact.is === 'stopping' || fact.is === 'killed') this.#haveProcessesChanged = true
   }
 
-  /** Whether the set of workers that a caller sees may have changed since the last `settle` step. */
+  /** Whether the set of workers that a caller sees might have changed since the last `settle` step. */
   mayHaveMembershipChanged(caller: ProcessState): boolean {
     return this.#haveProcessesChanged || this.#processesThatSawDeath.has(caller)
   }

@@ -100,8 +100,8 @@ export class CallProgram {
     report({ is: 'called', id, kind, ...times, idempotent, key, waits, isProbe: options.target !== undefined })
     this.#openCalls++
     const outcome = this.#collectResults(command, [id, command, value], { ...options, timeout, idempotent })
-    // Overwrite the input to check that the library copied it. Skip this for a call that waits for capacity, because it
-    // encodes its input later.
+    // Overwrite the input to check that the library copied it. Skip this for a large input, which isn't copied, and for
+    // a call that waits for capacity, which encodes its input later.
     if (command.size <= maxCopiedBytes && !waits) overwriteBuffers(value)
     try {
       const results = await outcome

@@ -1,6 +1,6 @@
 /**
  * Checks the history of jobs that use `dedupe`. Each `enqueue` call has its own input, but deduplicated calls return
- * the same token (job ID).
+ * the same job ID.
  */
 import type { CommandCall, DurableHistory, Execution } from './history.js'
 import type { JobStep, World } from './plan.js'
@@ -85,13 +85,13 @@ class DedupeIdModel {
   }
 
   /**
-   * Checks that `enqueue` was deduplicated, meaning that it returned the previous job's ID. This isn't required if that
-   * job had already been claimed by a worker or had ended.
+   * Checks that `enqueue` was deduplicated, meaning that it returned the previous job's ID. This isn't required if a
+   * worker might already have claimed that job, or if the job might have ended.
    */
   #checkReturnedJobId(before: CommandCall<JobStep>, call: CommandCall<JobStep>): void {
     const [token, until] = [before.response?.value, call.to + 1 + 4 * this.#world.latencyMs[1]]
-    // In the following cases, a worker may have claimed the job without starting it yet. The job may be waiting for the
-    // worker's process, or for a canceled handler to free its slot.
+    // In the following cases, a worker might have claimed the job without starting it yet, because the job is waiting
+    // for the worker's process, or for a canceled handler to free its slot.
     const hadFault =
       this.#history.hadFault(['stall', 'cut', 'away', 'fail'], 0, until) ||
       this.#history.processes.some(({ leavesAt }) => leavesAt <= until) ||
@@ -110,8 +110,8 @@ class DedupeIdModel {
   }
 
   /**
-   * Whether a waiting job may have ended by time `at` without running. This happens if it expires, or if its worker is
-   * killed during its last attempt.
+   * Whether a waiting job might have ended by time `at` without running. This happens if it expires, or if its worker
+   * is killed during its last attempt.
    */
   #mayHaveEndedWithoutRun(at: number): boolean {
     return (

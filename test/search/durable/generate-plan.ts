@@ -99,8 +99,8 @@ class DurableStepGenerator {
   }
 
   /**
-   * Adds a poison job, which kills its workers, with healthy jobs before and after it. One of the healthy jobs may run
-   * for over a minute, to exceed the time for which one quarantined job can block the next.
+   * Adds a poison job, which kills its workers, with healthy jobs before and after it. Sometimes one of the healthy
+   * jobs runs for over a minute, to exceed the time for which one quarantined job can block the next.
    */
   #addPoisonJob(machine: number): void {
     this.#poisonJobsLeft--

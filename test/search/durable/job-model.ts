@@ -51,7 +51,7 @@ export class JobModel {
   }
 
   /**
-   * Whether retrying `enqueue` may have created a duplicate job. This can happen despite the idempotency key if the
+   * Whether retrying `enqueue` might have created a duplicate job. This can happen despite the idempotency key if the
    * original job had already been removed.
    */
   #mayBeDuplicated({ command, from, to, by }: CommandCall<JobStep>): boolean {
@@ -68,7 +68,7 @@ export class JobModel {
     const history = this.#history
     if (response === undefined || this.#mayBeDuplicated(enqueue)) return
     const seen = history.outcomes.filter((each) => each.job === job)
-    // The job's outcome may already have been removed by the time `enqueue` returns the job ID.
+    // The job's outcome might already have been removed by the time `enqueue` returns the job ID.
     const mayBeMissed = enqueue.to - from >= this.#world.keepMs || this.#mayBeAffectedByClockJump(enqueue)
     if (!mayBeMissed) this.#check('stored', seen.length > 0, history.endedAt, () => `job ${job} has no outcome`)
     const changes = this.#getCallsForJob(job, 'retry', 'discard', 'cancel')
@@ -80,7 +80,7 @@ export class JobModel {
       this.#check('outcome', isTrue, at, () => `job ${job} has the outcome ${code ?? 'done'} without a cause`)
       const before = seen[i - 1]
       if (before === undefined) return
-      // Any failed job may be a dead letter, so retrying, discarding or canceling it can change its outcome.
+      // Any failed job could be a dead letter, so retrying, discarding or canceling it can change its outcome.
       const isChanged = changes.some((call) => call.from <= at && call.response?.value !== false)
       const mayChange = before.code !== undefined && isChanged
       this.#check('outcome', mayChange, at, () => `the outcome of job ${job} went from ${before.code} to ${code}`)
@@ -88,7 +88,8 @@ export class JobModel {
   }
 
   /**
-   * Whether a clock jump may have affected the delay of a job or of its dependencies, or the expiration of its outcome.
+   * Whether a clock jump might have affected the delay of a job or of its dependencies, or the expiration of its
+   * outcome.
    */
   #mayBeAffectedByClockJump({ command: { after }, from }: CommandCall<JobStep>): boolean {
     const isUnfinished = (job: number): boolean => !this.#history.outcomes.some((each) => each.job === job)
@@ -169,7 +170,7 @@ export class JobModel {
     const { processes, outcomes, endedAt } = this.#history
     const [killer, ...others] = new Set(processes.flatMap((life) => (life.wasKilled ? [life.killedByJob] : [])))
     if (killer === undefined || others.length > 0 || this.#getCallsForJob(killer, 'retry').length > 0) return
-    // While the queue is failing, a process that shuts down may be unable to return its jobs to the queue.
+    // While the queue is failing, a process that shuts down might be unable to return its jobs to the queue.
     if (this.#history.hadFault(['fail', 'away'], 0, Infinity)) return
     for (const [job, { command }] of this.#enqueues) {
       if (job === killer || command.attempts < 5 || command.throws > 0 || command.dedupe !== undefined) continue
@@ -186,7 +187,8 @@ export class JobModel {
     for (const first of after) {
       const enqueue = this.#enqueues.get(first) as CommandCall<JobStep>
       const seen = history.outcomes.filter((each) => each.job === first)
-      // A dependency is treated as finished once the queue has removed it, so skip the check if that may have happened.
+      // A dependency is treated as finished once the queue has removed it, so skip the check if that might have
+      // happened.
       const endedAt = seen.length === 0 ? enqueue.from : Math.max(enqueue.from, (seen[0]?.at ?? 0) - 500)
       const storedAt = Math.min(to, run.from)
       if (storedAt >= endedAt + this.#world.keepMs - this.#maxStartDelayMs) continue
@@ -263,7 +265,7 @@ export function checkRetries(runs: readonly Execution[], check: Check): void {
 
 /**
  * Returns the successful calls that changed a setting (a pause or a rate limit). Each is paired with `until`, the
- * earliest time at which another call may have changed the setting again.
+ * earliest time at which another call might have changed the setting again.
  */
 function settingsInEffect<C extends CommandCall>(calls: readonly C[], settingOf: (command: C['command']) => unknown) {
   return calls

@@ -1,6 +1,6 @@
 /**
- * The configuration of a test plan for durable jobs. A plan is plain data, and a step is skipped if its machine has no
- * running process.
+ * The configuration of a test plan for durable jobs. A plan is plain data. Any step other than `start` is skipped if
+ * its machine has no running process.
  */
 import type { StopStep } from '../shutdown.js'
 

@@ -7,7 +7,9 @@ import type { CommandCall, DurableHistory, ProcessLifetime, Execution } from './
 import { scheduleIds, type Command, type JobStep, type ScheduleStep, type World } from './plan.js'
 import { runStop, type StopStep } from '../shutdown.js'
 
-/** The errors that a command may receive while the queue is failing or its process is shutting down. */
+/**
+ * The errors that a command is allowed to receive, because the queue can fail and the command's process can shut down.
+ */
 const expectedCodes = new Set(['ERR_QUEUE', 'ERR_STOPPED', 'ERR_BUSY', 'ERR_ABORTED'])
 
 /** The state that all test programs in a run share. */
@@ -15,7 +17,7 @@ export interface DurableContext {
   readonly world: World
   readonly queue: MemoryQueue
   readonly history: DurableHistory
-  /** The ID (token) of each job whose `enqueue` call has resolved, by the job's number in the plan. */
+  /** The ID of each job whose `enqueue` call has resolved, by the job's number in the plan. */
   readonly tokens: Map<number, string>
   now(): number
   onEnqueued(job: number, token: string): void

@@ -55,15 +55,15 @@ function checkTimes(
       `${id} gave ${hasJob ? 'a' : 'no'} job for ${new Date(time).toISOString()}, with missed: ${missed}`
     const isMissed = !wasAnyProcessUp(history, time, time + missedAfterMs + roundingToleranceMs)
     if (isMissed && (missed !== 'all' || overlap === 'skip')) {
-      // The most recent missed occurrence may still be enqueued. That applies to `time` if a peer starts before the
+      // The most recent missed occurrence can still be enqueued. That applies to `time` if a peer starts before the
       // next occurrence is due.
       const mayBeLast = missed !== 'none' && wasAnyProcessUp(history, time, time + everyMs)
       check('missed', mayBeLast || !hasJob, time, message)
     }
     if (overlap === 'skip') continue
     const decidedAt = getSchedulingDeadline(history, to, time)
-    // A peer that starts long after `time` treats that occurrence as missed. It may then skip the occurrence before
-    // another peer, delayed by a fault, can enqueue its job.
+    // A peer that starts long after `time` treats that occurrence as missed. It can then skip the occurrence before
+    // another peer, delayed by a fault, enqueues its job.
     const isInTime = !history.processes.some(
       ({ from }) => from > time + missedAfterMs - roundingToleranceMs && from <= decidedAt,
     )

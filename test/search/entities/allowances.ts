@@ -25,7 +25,10 @@ const abandonAfterMs = 30_000
 export class GuaranteeExceptions {
   readonly world: World
   readonly history: EntityHistory
-  /** Whether the only disruptions were joins and graceful shutdowns, each while another host stayed up. */
+  /**
+   * Whether the only disruptions, apart from clock jumps, were joins and graceful shutdowns, each while another host
+   * stayed up.
+   */
   readonly isGraceful: boolean
   /** The names of the exceptions that this run relied on. */
   readonly usedExceptions = new Set<string>()
@@ -57,9 +60,9 @@ export class GuaranteeExceptions {
   }
 
   /**
-   * Returns the earliest time at which another peer may have taken over this instance's entity, or `at` if no takeover
-   * was possible. A takeover can happen while the owner is still running if its port refuses connections, because other
-   * peers then assume that it has died.
+   * Returns the earliest time at which another peer might have taken over this instance's entity, or `at` if no
+   * takeover was possible. A takeover can happen while the owner is still running if its port refuses connections,
+   * because other peers then assume that it has died.
    */
   earliestTakeoverAt({ by }: Instance, at: number): number {
     const { leaseMS, waitForLease } = this.world
@@ -68,8 +71,8 @@ export class GuaranteeExceptions {
   }
 
   /**
-   * Returns the staleness bound for a read from this instance at time `at`. The read may return the entity's state from
-   * any moment since the returned time.
+   * Returns the staleness bound for a read from this instance at time `at`. The read is allowed to return the entity's
+   * state from any moment since the returned time.
    */
   oldestReadableTime(instance: Instance, at: number): number {
     return Math.min(at, Math.max(this.earliestTakeoverAt(instance, at), this.successorOpenedAt(instance)))
@@ -81,7 +84,7 @@ export class GuaranteeExceptions {
     return successor?.from ?? Infinity
   }
 
-  /** Whether an instance may not have noticed by time `at` that another owner has replaced it. */
+  /** Whether an instance might not have noticed by time `at` that another owner has replaced it. */
   mayNotKnowItWasReplaced(instance: Instance, at: number): boolean {
     const { history, world } = this
     const { machine } = instance.by
@@ -93,8 +96,8 @@ export class GuaranteeExceptions {
   }
 
   /**
-   * Whether this call's event may have been sent by a stale owner, which was replaced because its port refused
-   * connections. It is a known issue that a stale owner keeps sending events that don't require a write. A listener may
+   * Whether this call's event might have been sent by a stale owner, which was replaced because its port refused
+   * connections. It is a known issue that a stale owner keeps sending events that don't require a write. A listener can
    * receive such an event before it is notified that it missed others.
    */
   isEventFromStaleOwner(call: EntityCall | undefined): boolean {
@@ -103,7 +106,10 @@ export class GuaranteeExceptions {
     return this.world.hasQueue && this.oldestReadableTime(run.instance, run.to) < run.to && this.#markUsed('gap:refuse')
   }
 
-  /** Whether the host may have stopped waiting for a method or hook by time `at`, even though it is still running. */
+  /**
+   * Whether the host might have stopped waiting for a method or hook by time `at`, even though that method or hook is
+   * still running.
+   */
   mayBeAbandoned({ instance, from, abortedAt }: MethodRun, at: number): boolean {
     const { history, world } = this
     const { machine, leavesAt, grace } = instance.by

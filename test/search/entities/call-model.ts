@@ -95,8 +95,8 @@ function toOperation(allowances: GuaranteeExceptions, call: EntityCall): Operati
 }
 
 /**
- * Relaxes the linearizability check for a read by moving its start time back to when the entity's owner may have been
- * replaced. This is needed because an owner whose port refuses connections may return stale state.
+ * Relaxes the linearizability check for a read by moving its start time back to when the entity's owner might have been
+ * replaced. This is needed because an owner whose port refuses connections can return stale state.
  */
 function allowStaleRead(allowances: GuaranteeExceptions, operation: Operation): Operation {
   const run = allowances.history.calls[operation.id - 1]?.runs[0]

@@ -57,7 +57,7 @@ export function generatePlan(seed: number): Plan {
 function generateOverloadPlan(baseWorld: World, random: Random): Plan {
   const oneOf = <T>(...items: T[]): T => pick(random, items) as T
   const world = { ...baseWorld, keys: 3, nests: false, maxWaiting: 10_000, maxPending: oneOf(30, 10_000) }
-  // Without a queue, hosts wait for their seeds at startup, so start the overload after that.
+  // Without a queue, hosts wait for their seed peers at startup, so start the overload after that.
   const steps: Step[] = [{ op: 'wait', ms: 6_000 }]
   for (let left = oneOf(1, 2); left > 0; left--) {
     const isQueue = world.hasQueue && randomChance(random, 0.5)

@@ -33,7 +33,7 @@ function checkOwnerChange(
   const at = Math.max(next.from, guaranteesApplyFrom)
   const text = (old: Instance) => (): string =>
     `k${next.key} opens on ${next.by.machine} (token ${next.token}) after ${old.by.machine} (token ${old.token})`
-  // A stale owner may open its instance even after the peer that replaced it has opened one.
+  // A stale owner can open its instance even after the peer that replaced it has opened one.
   const isReplaced = allowances.earliestTakeoverAt(next, at) < at
   for (const old of earlier) {
     if (old.to > at)
@@ -79,7 +79,7 @@ function checkRuns(allowances: GuaranteeExceptions, runs: readonly MethodRun[], 
 
 function mayOverlap(allowances: GuaranteeExceptions, earlier: MethodRun, later: MethodRun): boolean {
   const at = later.from
-  // The `close` hook may overlap a method that the host has stopped waiting for.
+  // The `close` hook is allowed to overlap a method that the host has stopped waiting for.
   if (allowances.mayBeAbandoned(earlier, at) || (later.what === 'close' && allowances.mayBeAbandoned(later, at))) {
     return earlier.instance !== later.instance || later.what === 'close'
   }

@@ -9,7 +9,7 @@
 export interface Operation {
   readonly id: number
   readonly from: number
-  /** When the operation finished, or Infinity if it may never have taken effect. */
+  /** When the operation finished, or Infinity if it might never have taken effect. */
   readonly to: number
   /** If `to` is Infinity, the latest time at which the operation could have taken effect. */
   readonly until?: number

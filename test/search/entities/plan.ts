@@ -1,6 +1,6 @@
 /**
- * The configuration of a test plan for entities. A plan is plain data, and a step is skipped if its machine has no
- * running process.
+ * The configuration of a test plan for entities. A plan is plain data. Any step other than `start` is skipped if its
+ * machine has no running process.
  */
 import type { StopStep } from '../shutdown.js'
 
@@ -50,9 +50,10 @@ export interface CallStep {
 
 /**
  * Overloads one key with a steady stream of writes, and occasionally writes to the next key too. The load lasts for
- * `ms` plus about three timeouts. The duration of a write to the overloaded key depends on the phase:
+ * `ms`, plus {@link recoveryTimeMs}, plus one more timeout. The duration of a write to the overloaded key depends on
+ * the phase:
  *
- * - For the first `ms`, each write takes `slowMs`.
+ * - For the first `ms`, each write takes `slowMs`, but ends with that phase at the latest.
  * - After that, each write takes `takesMs`, until one of them has been stored.
  * - From then on, writes are instant, as if a cache had warmed up.
  */
@@ -115,8 +116,8 @@ export interface Plan {
 }
 
 /**
- * Returns how long calls to a key may keep failing after the cause of an overload is removed. This allows for eight
- * late calls, which is when load shedding starts.
+ * Returns how long calls to a key are allowed to keep failing after the cause of an overload is removed. This allows
+ * for eight late calls, which is when load shedding starts.
  */
 export function recoveryTimeMs({ timeout, takesMs }: Pick<CallStep, 'timeout' | 'takesMs'>): number {
   return 2 * timeout + 8 * takesMs

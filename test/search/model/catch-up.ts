@@ -4,8 +4,8 @@ import type { RuleChecker } from './rules.js'
 import { getOrCreate, type SubModel, type ProcessState, type RunGroundTruth } from './truth.js'
 
 /**
- * Catching up may take this many times the ideal transfer time, plus `convergenceTimeoutMs`. `test/search/README.md`
- * explains why.
+ * Catching up is allowed to take this many times the ideal transfer time, plus `convergenceTimeoutMs`.
+ * `test/search/README.md` explains why.
  */
 const transferTimeFactor = 6
 /** An event with a shorter lifetime can expire without being reported as missed. */
@@ -119,7 +119,8 @@ export class CatchUpModel implements SubModel {
   }
 
   /**
-   * Whether the time limit for catching up applies. It doesn't if any peer runs 1.6.0 or earlier, because those
+   * Whether the time limit for catching up applies. It requires virtual time, a healed network, and no peer that
+   * started since the last `settle` step. It also doesn't apply if any peer runs 1.6.0 or earlier, because those
    * releases send duplicates, which saturate the other peers' links too.
    */
   #isGuaranteed(since: number): boolean {

@@ -16,8 +16,8 @@ interface Range {
 interface Share {
   sum: number
   /**
-   * The range of values that the cluster may have for this share. The exact value is unknown if the last increments may
-   * have been lost.
+   * The range of values that the cluster can have for this share. The exact value is unknown if the last increments
+   * might have been lost.
    */
   readonly held: Range
   /** The range of all values that the share has ever had. */

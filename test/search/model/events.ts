@@ -76,7 +76,7 @@ export class EventModel implements SubModel {
     heard.lastId = id
   }
 
-  /** Whether a receiver may have discovered a sender through a peer that was still joining. */
+  /** Whether a receiver might have discovered a sender through a peer that was still joining. */
   #mayKnowViaJoiningPeer(receiver: ProcessState, sender: string): boolean {
     const metAt = receiver.discoveredAt.get(sender) ?? -Infinity
     return this.#truth.processes.some(

@@ -14,8 +14,8 @@ const deletionBytes = 500
  */
 const signatureOverheadBytes = 250
 /**
- * The number of bytes to allow for a shared entry's header. A write may be rejected if it is within this many bytes of
- * the size limit.
+ * The number of bytes to allow for a shared entry's header. The check accepts the rejection of any write that is within
+ * this many bytes of the size limit.
  */
 const sharedEntryHeaderBytes = 310
 
@@ -133,7 +133,7 @@ export class LimitsAndErrorsModel implements SubModel {
     return reason.includes('does not get through') && !reach.wasUnaffected(process, settledAt)
   }
 
-  /** Whether a peer that is shutting down may have been unable to reach another peer. */
+  /** Whether a peer that is shutting down might have been unable to reach another peer. */
   #mayLackReceipts(process: ProcessState): boolean {
     const { isFaultFree, reach, processes } = this.#truth
     if (isFaultFree) return false
@@ -143,8 +143,8 @@ export class LimitsAndErrorsModel implements SubModel {
   }
 
   /**
-   * Whether the peer may be too slow to flush its data at shutdown, meaning that it needs over a third of the `stop()`
-   * timeout. This happens if a lowered `highWaterMarkBytes` threshold makes the send window very small.
+   * Whether the peer might be too slow to flush its data at shutdown, meaning that it needs over a third of the
+   * `stop()` timeout. This happens if a lowered `highWaterMarkBytes` threshold makes the send window very small.
    */
   #isTooSlowToFlush({ bytes, eventBytes }: ProcessUsage): boolean {
     const {

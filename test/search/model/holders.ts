@@ -19,8 +19,8 @@ interface HoldersContext {
  *
  * - A **fully synced** process has all of that data, because it was running at the time or joined in a way that
  *   guarantees a full copy.
- * - An **unsynced** process joined in another way, for example as a founder. It may be missing data, yet still act as a
- *   donor.
+ * - An **unsynced** process joined in another way, for example as a founder. It might be missing data, yet still act as
+ *   a donor.
  * - A **handoff recipient** must receive a stopping peer's writes and shared data.
  * - A process has the shared data if it is fully synced, or if it received a handoff from a process that had that data.
  */
@@ -53,7 +53,7 @@ export class DataHolders {
     return this.#syncedProcesses.has(process)
   }
 
-  /** Whether another process that may be missing data has been running at any time since `process` started. */
+  /** Whether another process that might be missing data has been running at any time since `process` started. */
   mayHaveMetUnsyncedPeer(process: ProcessState): boolean {
     return [...this.#unsyncedProcesses].some(([other, until]) => other !== process && until >= process.startedAt)
   }

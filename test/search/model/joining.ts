@@ -94,9 +94,9 @@ export class JoinModel implements SubModel {
   }
 
   /**
-   * Returns the extra time that a join may take if the plan lowers `highWaterMarkBytes`. That threshold also shrinks
-   * the simulated socket buffers, which limits throughput to one full buffer per one-way latency. The joining process
-   * has to copy all the data that was current during its join at that rate.
+   * Returns the extra time that a join is allowed to take if the plan lowers `highWaterMarkBytes`. That threshold also
+   * shrinks the simulated socket buffers, which limits throughput to one full buffer per one-way latency. The joining
+   * process has to copy all the data that was current during its join at that rate.
    */
   #extraTransferMs({ startedAt }: ProcessState): number {
     const { thresholds, latencyMs } = this.#truth.world
@@ -105,7 +105,7 @@ export class JoinModel implements SubModel {
   }
 
   /**
-   * Whether a process's join may be blocked by a seed that was itself rejected, and so couldn't finish joining until
+   * Whether a process's join might be blocked by a seed that was itself rejected, and so couldn't finish joining until
    * very recently. This includes indirect seeds (the seeds of its seeds).
    */
   #mayAwaitRejectedPeer(process: ProcessState, others: readonly ProcessState[]): boolean {

@@ -9,7 +9,7 @@ interface Write extends Expiring {
   readonly bytes: number
   /**
    * `presentSince` is the start of the period in which the key has always had a value with no TTL. `maxBytes` is the
-   * size of the key's largest value in that period.
+   * size of the key's largest value since it was last deleted.
    */
   readonly presentSince: number
   readonly maxBytes: number
@@ -29,7 +29,7 @@ interface HandlerReports {
   lastId: number
 }
 
-/** The longest time that a peer's death may go undetected. The check adds this to `forgetAfterMS`. */
+/** The longest time that a peer's death can go undetected. The check adds this to `forgetAfterMS`. */
 const maxDetectionMs = 30_000
 
 /** Checks per-peer keys by comparing what peers report with a plain `Map` of each process's writes. */

@@ -29,8 +29,8 @@ export class MissedEventModel implements SubModel {
   /** The names of the peers that have stopped or been killed at least once. */
   readonly #exitedPeerNames = new Set<string>()
   /**
-   * For each receiver, the peers for which it emitted `peer:new` but no subsequent `peer:start`. In that case, the
-   * `peer:new` event may refer to an incarnation that has already ended.
+   * For each receiver, the previously exited peers for which it emitted `peer:new` but no subsequent `peer:start`. In
+   * that case, the `peer:new` event might refer to an incarnation that has already ended.
    */
   readonly #possiblyDepartedPeers = new Map<ProcessState, Set<string>>()
 

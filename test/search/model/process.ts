@@ -79,7 +79,7 @@ export class ProcessState {
     return this.startedAt !== Infinity && this.end === undefined
   }
 
-  /** Whether `other` may be one of this process's seeds. A hostname resolves to all processes. */
+  /** Whether `other` might be one of this process's seed peers. A hostname resolves to all processes. */
   hasSeed(other: ProcessState): boolean {
     return other !== this && (this.usesDNSSeed || this.seedAddresses.includes(other.name))
   }
@@ -92,8 +92,8 @@ export class ProcessState {
   }
 
   /**
-   * Whether this process may skip an entry from `writer`, because it has lower size limits than `writer` does. `bytes`
-   * is the value's size before encoding.
+   * Whether this process is allowed to skip an entry from `writer`, because it has lower size limits than `writer`
+   * does. `bytes` is the value's size before encoding.
    */
   maySkipEntry(writer: ProcessState, key: string, bytes: number): boolean {
     const isLower = (limit: keyof typeof defaultLimits): boolean => this.limits[limit] < writer.limits[limit]

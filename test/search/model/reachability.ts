@@ -1,7 +1,7 @@
 import type { Bandwidth } from '../../../simulation/world/bandwidth.js'
 import type { FactOf } from '../facts.js'
 
-/** Connection attempts may keep timing out and being retried for this long after a network fault ends. */
+/** Connection attempts can keep timing out and being retried for this long after a network fault ends. */
 const maxReconnectMs = 10_000
 /** After a stall, a peer refutes any report of its death within this time. */
 const maxRefutationMs = 2_000
@@ -41,7 +41,7 @@ export class Reachability {
     this.#slowness = slowness
   }
 
-  /** Whether two machines have been running and able to reach each other, without any fault, since the given time. */
+  /** Whether no network fault or stall has disrupted messages between two machines since the given time. */
   wereConnected(a: NamedMachine, b: NamedMachine, since: number): boolean {
     return !this.#faults.some((fault) => fault.until >= since && fault.blocks(a.name, b.name))
   }
@@ -56,7 +56,7 @@ export class Reachability {
     return this.#faults.every(({ until }) => until < since)
   }
 
-  /** Whether all faults had been removed by the given time, although peers may still have been reconnecting. */
+  /** Whether all faults had been removed by the given time, although peers might still have been reconnecting. */
   hasHealedBy(at: number): boolean {
     return this.#faults.every(({ until }) => until <= at + maxReconnectMs * this.#slowness)
   }

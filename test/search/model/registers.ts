@@ -39,8 +39,8 @@ interface Register {
   /** The writes since the last `settle` step, in chronological order. */
   writes: Write[]
   /**
-   * Whether the key's state is uncertain, because its check was skipped at an earlier `settle` step and writes may have
-   * been lost or undone at that time.
+   * Whether the key's state is uncertain, because its check was skipped at an earlier `settle` step and writes might
+   * have been lost or undone at that time.
    */
   isUncertain: boolean
   /**
@@ -237,7 +237,7 @@ export class RegisterModel implements SubModel {
   }
 
   /**
-   * Whether a peer was away for longer than tombstones last, or a tombstone may have been evicted early. The
+   * Whether a peer was away for longer than tombstones last, or a tombstone might have been evicted early. The
    * documentation allows a deleted key to reappear in both cases.
    */
   #mayHaveLostTombstones(): boolean {
@@ -249,7 +249,7 @@ export class RegisterModel implements SubModel {
     )
   }
 
-  /** Whether a write is guaranteed not to be lost, although a later write may replace it. */
+  /** Whether a write is guaranteed not to be lost, although a later write can replace it. */
   #mustSurvive({ writer, readers, at }: Write): boolean {
     if (writer.isRunning || writer.hasHandedOff) return true
     if (this.#space === 'maps' && this.#truth.holders.mustRetainEntriesOf(writer)) return true

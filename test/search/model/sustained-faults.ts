@@ -18,8 +18,8 @@ interface Write {
 
 /**
  * Checks the rules that apply during one long-lasting fault: a peer that can't receive (a "deaf" peer), a small MTU, or
- * a seed that is down. A process is **healthy** if it started before the round and isn't deaf. The checks are skipped
- * if the round has any other network fault or a stall.
+ * a seed peer that is down. A process is **healthy** if it started before the round and isn't deaf. If the round has
+ * any other network fault or a stall, only the rate of connection attempts is checked.
  */
 export class SustainedFaultModel implements SubModel {
   readonly #truth: RunGroundTruth

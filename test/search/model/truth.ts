@@ -38,7 +38,7 @@ export interface SubModel {
  */
 export class RunGroundTruth {
   readonly world: World
-  /** Whether time limits can be checked. See `Stage.hasExactTiming`. */
+  /** Whether times are exact, which they are only in a simulation. See `Stage.hasExactTiming`. */
   readonly hasExactTiming: boolean
   readonly slowness: number
   readonly processes: ProcessState[] = []
@@ -53,11 +53,11 @@ export class RunGroundTruth {
   isMembershipStable = false
   /**
    * Whether, at some point since the last `settle` step, no running process was fully synced. If so, keys that were
-   * adopted with `believe` may be lost, because a peer doesn't hand them off when it shuts down.
+   * adopted with `believe` might be lost, because a peer doesn't hand them off when it shuts down.
    */
   hadNoSyncedProcess = false
   hasClockSkew = false
-  /** The earliest time since the last `settle` step at which a peer may have been partitioned, stalled or stopped. */
+  /** The earliest time since the last `settle` step at which a peer might have been partitioned, stalled or stopped. */
   #firstDisconnectAt = Infinity
   readonly #delays: { until: number; readonly ms: number }[] = []
 
@@ -72,7 +72,7 @@ export class RunGroundTruth {
     return this.world.udp && this.slowness === 1
   }
 
-  /** Whether a peer may have been considered dead for so long that other peers no longer relay its log. */
+  /** Whether a peer might have been considered dead for so long that other peers no longer relay its log. */
   mayBeForgotten(process: ProcessState): boolean {
     const forgetMs = Math.min(...this.world.profiles.map(({ forgetAfterMS }) => forgetAfterMS))
     const isBounded = this.world.profiles.some(({ maxPeers }) => maxPeers < this.processes.length)
@@ -80,7 +80,7 @@ export class RunGroundTruth {
     return !this.isFaultFree && !isSafe && (isBounded || this.now - this.settledAt >= forgetMs / 2)
   }
 
-  /** The longest time that any peer may have been disconnected since the last `settle` step. */
+  /** The longest time that any peer might have been disconnected since the last `settle` step. */
   get maxDisconnectedMs(): number {
     return Math.max(0, this.now - this.#firstDisconnectAt)
   }
@@ -178,8 +178,8 @@ export class RunGroundTruth {
     process.joinedAt = process.endedAt = process.portClosedAt = Infinity
     process.end = undefined
     this.isMembershipStable = false
-    // The initial sync may be incomplete, so treat these cases as faults: no seed is running, or a peer runs release
-    // 1.0.0, which doesn't tell joining peers which data to wait for.
+    // The initial sync might be incomplete, so treat these cases as faults: no seed peer is running, or a peer runs
+    // release 1.0.0, which doesn't tell joining peers which data to wait for.
     if (process.seeds.length === 0 || this.running().some(({ isFirstRelease }) => isFirstRelease)) this.#onFault()
   }
 

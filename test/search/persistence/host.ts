@@ -2,7 +2,7 @@ import type { Random } from '../../../lib/common/pure/random.js'
 import { Disk } from '../../../simulation/world/disk.js'
 import { MinimumState } from './model.js'
 
-/** A simulated disk that several processes may share, and the data that is guaranteed to be saved on it. */
+/** A simulated disk that several processes can share, and the data that is guaranteed to be saved on it. */
 export class DiskHost {
   readonly disk: Disk
   /** All the data that a resolved `flushShared()` or `stop()` call has confirmed as saved on this disk. */

@@ -2,8 +2,8 @@ import type { FindingCollector } from '../findings.js'
 import type { Rule } from './rules.js'
 
 /**
- * How late a value may expire. Messages carry the remaining TTL, so a partition or stall that delays a message also
- * extends the TTL.
+ * How late a value is allowed to expire. Messages carry the remaining TTL, so a partition or stall that delays a
+ * message also extends the TTL.
  */
 const lateExpiryToleranceMs = 60_000
 /** The tolerance for TTLs, which are rounded whenever they are sent or saved. */
@@ -99,8 +99,8 @@ export class PersistenceModel {
       const holds = candidates.some((write) =>
         read === undefined ? this.#earliestTombstoneTime(write) <= now : write === read,
       )
-      // Once a tombstone is gone, another peer may restore an overwritten value. However, a peer must never restore one
-      // from its own files.
+      // Once a tombstone is gone, another peer can restore an overwritten value. However, a peer must never restore
+      // such a value from its own files.
       const isFromOwnFile = this.#hasOnePeer && read !== undefined && read.at < least.at
       const isExcused = !holds && !isFromOwnFile && candidates.some((write) => this.#mayHaveLostTombstone(write, now))
       if (isExcused) tally.addAll('excused', { [rule]: 1 })
@@ -114,7 +114,7 @@ export class PersistenceModel {
     }
   }
 
-  /** Whether a write's tombstone may have been dropped, after which any older copy of its key may reappear. */
+  /** Whether a write's tombstone might have been dropped, after which any older copy of its key can reappear. */
   #mayHaveLostTombstone(write: Write, now: number): boolean {
     const endedAt = this.#earliestTombstoneTime(write)
     let ageMs = now - endedAt

@@ -20,7 +20,7 @@ import type { Rule } from './rules.js'
 /** Time limit for a running peer to merge a file that a dead process left on the same disk. */
 const orphanFileMergeTimeoutMs = 300_000
 /**
- * A `flushShared()` call may still fail this long after disk space was freed, because it can join a save that was
+ * A `flushShared()` call can still fail this long after disk space was freed, because it can join a save that was
  * already failing.
  */
 const failedSaveOverlapMs = 100

@@ -27,7 +27,9 @@ export class LivenessState {
   heartbeatAtDeath = 0
   /** When the member died or left, or Infinity while it is live. */
   stoppedAt = Infinity
-  /** Whether the member was declared dead because of a refused connection. */
+  /**
+   * Whether a refused connection has indicated that the member's process exited. It stays set if the member is revived.
+   */
   wasConnectionRefused = false
   /**
    * Whether the member turned out to be alive after a refused connection, in which case later refusals prove nothing.

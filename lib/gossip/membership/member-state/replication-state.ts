@@ -12,7 +12,7 @@ export class ReplicationState {
   /** The version of the local log that the member has acknowledged in a receipt. */
   ackedVersion = 0
   /**
-   * Broadcasts of the local log up to this version may not have been sent over the member's connection, because the
+   * Broadcasts of the local log up to this version might not have been sent over the member's connection, because the
    * connection opened later or the member was lagging.
    */
   bypassedVersion = 0

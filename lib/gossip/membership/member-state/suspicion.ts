@@ -27,7 +27,9 @@ export class Suspicion {
     this.beat = this.latestBeat = beat
   }
 
-  /** The names of the observers that confirm the suspicion. Each one shortens the timeout. */
+  /**
+   * The names of the observers that suspect the member. Additional observers shorten the timeout, down to a minimum.
+   */
   get observers(): ReadonlySet<string> {
     return this.#observers
   }

@@ -116,8 +116,8 @@ end`,
 )
 
 /**
- * Requeues a dead letter. If the job has unfinished dependencies, it waits for them again. The same applies to any
- * unclaimed jobs that depend on it.
+ * Requeues a dead letter. If the job has unfinished dependencies, it waits for them again. The same applies to up to
+ * `maxRows` unclaimed jobs that depend on it.
  */
 const retryDeadLetterSql = defineEntryPoint(
   'revive',
@@ -176,8 +176,8 @@ end`,
 )
 
 /**
- * Moves the jobs that other transactions have committed from the `inbox` table to the `jobs` table, so that counts and
- * lists include them.
+ * Moves jobs that other transactions have committed from the `inbox` table to the `jobs` table, so that counts and
+ * lists include them. It moves only as many as one statement can store.
  */
 const emptyInboxSql = defineEntryPoint(
   'empty_inbox',

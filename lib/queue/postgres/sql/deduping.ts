@@ -19,7 +19,7 @@ import { minRecheckMs } from './waits.js'
  */
 const firstCheckMs = 60_000
 const checkIntervalMs = 3_600_000
-/** Maximum number of `dedupe` IDs that may hit a lock timeout in one batch. Each timeout delays the batch by 1 ms. */
+/** Maximum number of `dedupe` IDs that can hit a lock timeout in one batch. Each timeout delays the batch by 1 ms. */
 const maxLockTimeouts = 20
 
 const isUnfinishedSql = stateIn('ready', 'delayed', 'blocked', 'held')

@@ -5,7 +5,7 @@
  *
  * To avoid deadlocks, a function waits for row locks only in this order: its row in `fences`, its row in `processes`,
  * the `sweep` counter, new jobs with idempotency keys by token, held jobs by token, and the `lock token` counter. It
- * skips any other row that is locked. A user's transaction may keep a `dedupe` ID and its waiting job locked for a long
+ * skips any other row that is locked. A user's transaction can keep a `dedupe` ID and its waiting job locked for a long
  * time.
  */
 
@@ -13,7 +13,7 @@
 export const leaseMs = 10_000
 /** Maximum number of rows that one step of a SQL function processes, such as the jobs that it claims or promotes. */
 export const maxRows = 1_000
-/** Maximum number of rows that one step of an SQL function may scan when it only needs to compare or count them. */
+/** Maximum number of rows that one step of an SQL function can scan when it only needs to compare or count them. */
 export const maxScannedRows = 10_000
 /**
  * A statement stops returning jobs, outcomes or values after this many bytes, so that it finishes within its timeout on
@@ -21,8 +21,9 @@ export const maxScannedRows = 10_000
  */
 export const maxResultBytes = 1 << 20
 /**
- * Maximum encoded size of each list of arguments in a statement, in bytes. Only a single item may exceed it. The limit
- * is needed because the time to upload arguments counts toward the server's `statement_timeout`.
+ * Maximum encoded size of each list of arguments in a statement, in bytes. A single item can exceed it, and if several
+ * key-value stores share a statement, it applies to each store separately. The limit is needed because the time to
+ * upload arguments counts toward the server's `statement_timeout`.
  */
 export const maxArgumentBytes = 1 << 19
 /**

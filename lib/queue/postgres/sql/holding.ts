@@ -14,7 +14,7 @@ const contentionRetryMs = 5
 const maxDeadIndexEntries = 3_000
 /**
  * A safety margin that is subtracted from the job IDs at which the next search starts (`floors`), because jobs with
- * slightly lower IDs may not have been committed yet.
+ * slightly lower IDs might not have been committed yet.
  */
 const floorLag = 500
 
@@ -66,9 +66,9 @@ const isAllowedByControls = `not exists(
  * `lib/queue/rate-limiter.ts`. The query that claims the jobs rereads the pause state and rate limit, so they always
  * apply to a job that was added after they were set.
  *
- * `has_turn` says whether the process may start a quarantined job. If it is true, the first quarantined job across all
- * requested job names is claimed too. If it is null, as for releases up to 1.4.0, each request gets one quarantined
- * job.
+ * `has_turn` says whether the process is allowed to start a quarantined job. If it is true, the first quarantined job
+ * across all requested job names is claimed too. If it is null, as for releases up to 1.4.0, each request gets one
+ * quarantined job.
  */
 const claimJobsSql = defineHelper(
   'take(me uuid, taker uuid, wants jsonb, has_turn boolean, now_ms bigint)',
@@ -201,8 +201,8 @@ end`,
 )
 
 /**
- * Applies a list of `HeldJobChange` objects, with at most one per token. A process that was presumed dead may still
- * change a job that no other process has claimed since, and may finish any job that has no outcome.
+ * Applies a list of `HeldJobChange` objects, with at most one per token. A process that was presumed dead can still
+ * change a job that no other process has claimed since, and can finish any job that has no outcome.
  */
 const changeHeldJobsSql = defineHelper(
   'change(me uuid, changes jsonb, keep bigint, now_ms bigint)',

@@ -30,8 +30,8 @@ where name not in (select name from @.counters) on conflict do nothing;
  * which copies rows but not sequences. The `serials` counter stores a recent sequence value to compare with. Release
  * 1.2.0 has no such counter, but its IDs stay below `sequenceJump`.
  *
- * The function runs as the owner, because other roles may not set the sequence. It writes no rows, so it can be called
- * in a user's transaction.
+ * The function runs as the owner, because other roles aren't allowed to set the sequence. It writes no rows, so it can
+ * be called in a user's transaction.
  */
 const advanceSequenceSql = `
 create function @.raise_serials#() returns void language plpgsql security definer set search_path = @, pg_temp as $$
@@ -52,8 +52,9 @@ end$$;
 `
 
 /**
- * Repairs the ID sequence if it has gone backward, and reinserts any missing initial rows. Every SQL function that uses
- * a counter or the sequence calls this first, unless it has already checked that the sequence hasn't gone backward.
+ * Repairs the ID sequence if it has gone backward, and reinserts any missing initial rows. Lease renewals,
+ * reconciliations, cancellations and writes of values call this function. So does any other batch that finds the
+ * sequence behind.
  */
 const restoreSchemaStateSql = defineHelper(
   'restore()',

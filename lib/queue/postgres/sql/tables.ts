@@ -118,9 +118,9 @@ create index blobs_expiry on @.blobs (expires) where expires is not null;
 `
 
 /**
- * The `fences` table, which the database uses to recognize and ignore a process's outdated batches. Each batch locks
- * its process's row in this table. The table is separate from `processes`, because a lease renewal must never wait for
- * a batch.
+ * The `fences` table, which the database uses to recognize and ignore a process's outdated batches. A batch that
+ * reconciles, or that requests changes to jobs or locks, first locks its process's row in this table. The table is
+ * separate from `processes`, because a lease renewal must never wait for a batch.
  */
 const fencesTableSql = `
 -- The database ignores the steps of a process up to this number.
