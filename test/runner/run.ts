@@ -68,6 +68,7 @@ const maxDetailedFailures = 10
 /** Maximum number of file names to print when long tests match an argument but aren't run. */
 const maxListedFiles = 10
 const logDir = '.tap/logs'
+const usage = 'Usage: npm test -- [--jobs <n>] [--complete] [--compress] [<path, name or suite>…]'
 
 const { values: options, positionals } = readArguments()
 const names = positionals.length > 0 ? positionals : ['quick']
@@ -110,7 +111,7 @@ function readArguments() {
       },
     })
   } catch (error) {
-    return exitWithUsageError((error as Error).message)
+    return exitWithUsageError(`${(error as Error).message.split('. ')[0]}\n${usage}`)
   }
 }
 
@@ -136,16 +137,22 @@ function jobsForArguments(): Job[] {
         ),
     )
   const separate = new Set(selections.flatMap((selection) => selection.separate))
+  // The `cases` suite runs only the long cases of its files, so their quick tests can still be selected.
+  const inSuites = new Set(suiteJobs.flat().flatMap(({ args, files }) => (args.includes('--long') ? [] : files)))
   const remaining = (kind: 'shared' | 'omitted'): string[] =>
-    [...new Set(selections.flatMap((selection) => selection[kind]))].filter((file) => !separate.has(file))
+    [...new Set(selections.flatMap((selection) => selection[kind]))].filter(
+      (file) => !separate.has(file) && !inSuites.has(file),
+    )
   const omitted = remaining('omitted')
   if (omitted.length > 0) {
     const more = omitted.length > maxListedFiles ? [`and ${omitted.length - maxListedFiles} more`] : []
     const list = [...omitted.slice(0, maxListedFiles), ...more].join('\n  ')
-    console.log(`These long tests also match, but only run if you name them:\n  ${list}\n`)
+    console.log(`These long tests match, but only run if you name each file:\n  ${list}\n`)
   }
   const shared = sharedJobs('selected', remaining('shared'), ...shortRunV8Flags, 'test/quick.ts')
-  return [...suiteJobs.flat(), ...shared, ...[...separate].map(fileJob)]
+  const jobs = [...suiteJobs.flat(), ...shared, ...[...separate].map(fileJob)]
+  if (jobs.length === 0) exitWithUsageError('No quick test matches, so nothing was run.')
+  return [...new Map(jobs.map((job) => [`${job.name} ${job.files.join()}`, job])).values()]
 }
 
 /**

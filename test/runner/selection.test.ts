@@ -10,7 +10,7 @@ const quickTestsIn = (dir: string): string[] => quickFiles().filter((file) => fi
 t.test('a test file that is named explicitly runs in its own process, however its path is written', async (t) => {
   const file = 'test/gossip/membership/ring.test.ts'
   const expected = { separate: [file], shared: [], omitted: [] }
-  for (const path of [file, `./${file}`, join(projectRoot, file), file.replaceAll('/', '\\')]) {
+  for (const path of [file, `./${file}`, `${file}:12:3`, join(projectRoot, file), file.replaceAll('/', '\\')]) {
     t.strictSame(selectTests(path), expected, path)
   }
   t.strictSame(
@@ -23,7 +23,7 @@ t.test('a test file that is named explicitly runs in its own process, however it
 t.test("a test or source directory selects the matching directory's quick tests", async (t) => {
   const expected = quickTestsIn('test/gossip/bulk')
   t.ok(expected.length > 1)
-  for (const path of ['test/gossip/bulk', 'test/gossip/bulk/', 'lib/gossip/bulk']) {
+  for (const path of ['test/gossip/bulk', 'test/gossip/bulk/', 'lib/gossip/bulk', 'gossip/bulk']) {
     t.strictSame(selectTests(path)?.shared, expected, path)
   }
   t.strictSame(selectTests('simulation/checks')?.shared, quickTestsIn('test/simulation/checks'))
@@ -31,15 +31,20 @@ t.test("a test or source directory selects the matching directory's quick tests"
 })
 
 t.test('a partial name selects the tests whose path contains it', async (t) => {
-  for (const part of ['repair-mode', 'Repair-Mode', 'repair-mode.ts', 'repair-mode.test.ts']) {
+  for (const part of ['repair-mode', 'Repair-Mode', 'repair-mode.ts', 'repair-mode.test.ts', 'repair-mode.test.js']) {
     t.match(selectTests(part), { shared: { length: 1, 0: /\/repair-mode\.test\.ts$/ } }, part)
   }
 })
 
-t.test('long test files are selected only if no quick test matches', async (t) => {
+t.test('a long test file only runs if the argument names that file alone', async (t) => {
   const both = selectTests('test/peer')!
   t.ok(both.omitted.length > 0 && both.omitted.every(isLong))
   t.strictSame([...both.separate, ...both.shared.filter(isLong)], [])
+  t.match(selectTests('upgrade.'), {
+    separate: { length: 0 },
+    shared: { length: 0 },
+    omitted: [/upgrade\./, /upgrade\./],
+  })
   t.strictSame(selectTests('cluster/hostile.long'), {
     separate: ['test/cluster/hostile.long.test.ts'],
     shared: [],
@@ -71,7 +76,17 @@ t.test('every source file of the library selects a test', async (t) => {
 })
 
 t.test('an argument that matches no test selects nothing', async (t) => {
-  for (const argument of ['no-such-test', 'lib/no-such-file.ts', 'README.md', 'package.json/x', '..', '', ' ', '(*']) {
+  for (const argument of [
+    'no-such-test',
+    'lib/no-such-file.ts',
+    'README.md',
+    'package.json/x',
+    '..',
+    '.ts',
+    '',
+    ' ',
+    '(*',
+  ]) {
     t.equal(selectTests(argument), undefined, JSON.stringify(argument))
   }
 })
@@ -81,7 +96,7 @@ t.test('the runner explains a bad argument without a stack trace, and runs nothi
     [['repair-mode', 'no-such-test'], /^No test matches "no-such-test"\. Pass a test file, a directory, /],
     [['constructor'], /^No test matches "constructor"/],
     [['--jobs', '0'], /^--jobs must be a positive integer, got 0\n$/],
-    [['--nope'], /^Unknown option '--nope'/],
+    [['--nope'], /^Unknown option '--nope'\nUsage: /],
   ] as const) {
     const result = spawnSync(process.execPath, [...loaderFlags, 'test/runner/run.ts', ...args], {
       cwd: projectRoot,

@@ -14,29 +14,32 @@ export interface Selection {
 
 /**
  * Selects the tests for a test file, a directory, a source file, or part of a test's path. Long test files can take
- * minutes and need servers, so they are only selected if no quick test matches.
+ * minutes and need servers, so one only runs if the argument names that file alone.
  *
  * @param cwd the directory that relative paths are tried in first, before the project root
  * @returns undefined if no test matches
  */
 export function selectTests(argument: string, cwd = projectRoot): Selection | undefined {
-  const path = findPath(argument, cwd)
+  // Editors and stack traces append a line and column.
+  const name = argument.replaceAll('\\', '/').replace(/(:\d+){1,2}$/, '')
+  const path = findPath(name, cwd)
+  if (path?.startsWith('..')) return undefined
   if (path?.endsWith('.test.ts')) return { separate: [path], shared: [], omitted: [] }
-  const files = path === undefined ? testsNamed(argument) : testsForPath(path)
+  const files = path === undefined ? testsNamed(name) : testsForPath(path)
   if (files.length === 0) return undefined
   const long = files.filter(isLong)
-  const quick = files.filter((file) => !isLong(file))
-  return quick.length > 0 ? { separate: [], shared: quick, omitted: long } : { separate: long, shared: [], omitted: [] }
+  if (path === undefined && files.length === 1 && long.length === 1) return { separate: long, shared: [], omitted: [] }
+  return { separate: [], shared: files.filter((file) => !isLong(file)), omitted: long }
 }
 
 /** Returns the path of an existing file or directory, relative to the project root. */
-function findPath(argument: string, cwd: string): string | undefined {
-  if (argument === '') return undefined
-  const name = argument.replaceAll('\\', '/')
-  // Also try the `.ts` extension, because import specifiers end in `.js`, and the project root, because `npm test`
-  // prints paths relative to it.
+function findPath(name: string, cwd: string): string | undefined {
+  if (name === '') return undefined
+  // Also try the `.ts` extension, because import specifiers end in `.js`, and the project root and `lib`, because
+  // `npm test` and ARCHITECTURE.md give paths relative to them. A bare word is more likely to be part of a test's name.
   const names = [name, name.replace(/\.js$/, '.ts'), `${name}.ts`]
-  const found = [cwd, projectRoot].flatMap((base) => names.map((each) => resolve(base, each))).find(exists)
+  const bases = [cwd, projectRoot, ...(name.includes('/') ? [join(projectRoot, 'lib')] : [])]
+  const found = bases.flatMap((base) => names.map((each) => resolve(base, each))).find(exists)
   return found && relative(projectRoot, realpathSync.native(found)).replaceAll(sep, '/')
 }
 
@@ -49,9 +52,8 @@ function exists(path: string): boolean {
 }
 
 function testsNamed(part: string): string[] {
-  const wanted = part.replaceAll('\\', '/').toLowerCase()
-  if (wanted.trim() === '') return []
-  return testFiles().filter((file) => file.includes(wanted.replace(/(?<!\.test)\.[jt]sx?$/, '.')))
+  const wanted = part.toLowerCase().replace(/\.[jt]sx?$/, '.')
+  return /\w/.test(wanted) ? testFiles().filter((file) => file.includes(wanted)) : []
 }
 
 function testsForPath(path: string): string[] {
