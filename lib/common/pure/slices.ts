@@ -38,8 +38,8 @@ export class Slices {
   }
 
   /**
-   * Adds a task, and starts it immediately if no other task is waiting. A plain function is treated as a task with one
-   * step. If that function has to be queued, the next time slice is extended by one step.
+   * Adds a task, and starts it immediately if no other task is waiting and the latest slice has steps left. A plain
+   * function is treated as a task with one step. If it is queued behind other tasks, the next slice gets one more step.
    */
   add(work: Steps | (() => void), subject?: string): void {
     if (typeof work === 'function') this.extendNextSlice(1)

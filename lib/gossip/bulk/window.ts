@@ -11,7 +11,10 @@ const roundTripsPerWindow = 10
 const maxLatencyFactor = 4
 /** A burst can cross even a slow link instantly, so a window grows to at most this multiple of the last response. */
 const maxGrowthFactor = 16
-/** The maximum size of the response to one pull. The sender enforces it even if a pull requests more. */
+/**
+ * The maximum number of bytes that one pull can request. The sender caps larger requests, but can exceed the limit to
+ * finish a batch that it has started.
+ */
 export const maxWindowBytes = 16 << 20
 
 /** The number of bytes that one pull requests from a peer. It adapts to recent throughput. */

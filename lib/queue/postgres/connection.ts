@@ -11,7 +11,7 @@ import { markUnsent } from '../failures.js'
 import { hasCustomCa } from './address.js'
 import { watchStandby } from './standby.js'
 
-/** Timeout for a statement. It also applies to opening a connection, unless the pool sets its own timeout. */
+/** Timeout for a statement. It is also the default timeout for opening a connection. */
 export const statementTimeoutMs = 5_000
 /** How long to wait for the server to confirm that a connection is closed. */
 const closeTimeoutMs = 1_000
