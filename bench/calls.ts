@@ -189,7 +189,7 @@ if (shouldRun('large')) {
   )
 }
 if (shouldRun('memory')) {
-  const name = 'memory of each of 10,000 calls under way, caller'
+  const name = 'memory of each of 10,000 calls in flight, caller'
   metricResults.push({ name, unit: 'bytes', ours: summarize(await measureMemory()) })
 }
 report('calls', metricResults, args)

@@ -142,7 +142,7 @@ export class DispatchCheck {
       this.#report(
         'one outcome',
         [peer],
-        `${this.countPending(peer)} calls under way`,
+        `${this.countPending(peer)} calls in flight`,
         `${pending}, and ${waiting} in line`,
       )
     }

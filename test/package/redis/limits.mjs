@@ -88,7 +88,7 @@ const flexibleOf = ({ client, name, store }, options) =>
   })
 
 for (const options of [{ duration: 3_600 }, { duration: 0 }, { duration: 3_600, blockDuration: 7_200 }]) {
-  compare(`the rate-limiter-flexible example counts as on Redis with ${JSON.stringify(options)}`, (places) => {
+  compare(`the rate-limiter-flexible example counts like Redis with ${JSON.stringify(options)}`, (places) => {
     const limiters = places.map((place) => flexibleOf(place, options))
     const calls = [
       ['get'],
