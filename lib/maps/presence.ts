@@ -222,7 +222,7 @@ export interface PresenceTrackerDeps {
   onLocalWrite(): void
   /** Calls `run` once after `ms`; returns a function that cancels it. */
   after(ms: number, run: () => void): () => void
-  /** Finds or creates the presence list with this name. */
+  /** @internal Finds or creates the presence list with this name. */
   getList(name: string): Pick<Presence, 'addEntry' | 'removeEntry'>
   decode(peer: string, value: BorrowedBytes): unknown
 }
