@@ -156,8 +156,8 @@ export class DispatchCheck {
   }
 
   #reportOverdue({ made, dueMs }: CallRecord): void {
-    const found = `call ${made.id} at ${this.#nowMs()}`
-    this.#report('settled by its deadline', [made.caller], `by ${dueMs}`, found)
+    const found = `call ${made.id}, ${Math.ceil(this.#nowMs() - dueMs)} ms overdue`
+    this.#report('settled by its deadline', [made.caller], 'no overdue call', found)
   }
 
   /**
