@@ -1,6 +1,6 @@
 /**
- * Reports data losses and warnings. Every report goes through this module, which passes it to the logger, the metrics,
- * the dashboard and `process.emitWarning`.
+ * Reports data losses and warnings to the logger, the metrics, the dashboard and `process.emitWarning`. Warnings that
+ * imitate Node.js, such as `MaxListenersExceededWarning`, bypass this module.
  */
 import { dropOldest } from './pure/bounded.js'
 import { errorCodes, type ErrorCode } from './errors.js'

@@ -36,7 +36,10 @@ export interface SeedLookupDeps {
    * address.
    */
   isJoined(address: string): boolean
-  /** Called with true while any hostname has yet to resolve for the first time, and with false afterwards. */
+  /**
+   * Called with true while any hostname has yet to resolve for the first time and is still being looked up, and with
+   * false otherwise.
+   */
   setBusy(isBusy: boolean): void
   /** Receives a seed's current addresses, with this peer's own addresses replaced by its name. */
   onAddresses(seed: string, addresses: readonly string[]): void

@@ -73,7 +73,8 @@ export async function open(
   if (!address.searchParams.has('heartbeat')) address.searchParams.set('heartbeat', String(heartbeatSeconds))
   const socket = {
     clientProperties: { connection_name: 'telepathine' },
-    // Disable Nagle's algorithm, which would delay each small packet by 40 ms until earlier ones are acknowledged.
+    // Disable Nagle's algorithm, which holds small packets until earlier ones are acknowledged and can add 40 ms of
+    // latency.
     noDelay: true,
     keepAlive: true,
     // Pass the credentials explicitly, because amqplib decodes non-ASCII credentials in a URL incorrectly.

@@ -17,7 +17,10 @@ export class LoadEstimate {
   status: unknown
   /** Recent statistics for the worker's services, or undefined if it doesn't advertise any. */
   stats: ReadonlyMap<string, ServiceStats> | undefined
-  /** The worker's total number of calls when `stats` was advertised, including calls to services that `stats` omits. */
+  /**
+   * The number of calls running or waiting on the worker when `stats` was advertised, including calls to services that
+   * `stats` omits.
+   */
   #advertisedCalls = 0
   #lastReportSequence: number | undefined
   #statusSequence = 0

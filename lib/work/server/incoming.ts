@@ -126,7 +126,9 @@ export class IncomingCall implements DeadlineItem, HandlerContext, Indexed {
   duplicates: Set<IncomingCall> | undefined
   original: IncomingCall | undefined
   nestedCalls: Set<{ abort(reason: unknown): void }> | undefined
-  /** The last emitted value, which becomes the result for a caller that isn't streaming. */
+  /**
+   * The last emitted value. It becomes the result if the caller isn't streaming and the handler returns `undefined`.
+   */
   lastChunk: unknown
   readonly #deps: IncomingDeps
   #controller: AbortController | undefined
