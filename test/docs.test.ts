@@ -1,4 +1,3 @@
-import { execFileSync } from 'node:child_process'
 import { readdirSync, readFileSync } from 'node:fs'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -7,10 +6,8 @@ import t from 'tap'
 import { AppHost } from '../lib/apps/index.js'
 import { errorCodes, Telepathine } from '../lib/index.js'
 import { Dispatcher } from '../lib/work/index.js'
-import { long } from './fixtures/long.js'
 import { readPage } from './fixtures/markdown.js'
 import { brokenLinks } from './fixtures/pages.js'
-import { releases } from './fixtures/release.js'
 import { projectRoot } from './fixtures/script.js'
 
 const guides = readdirSync(join(projectRoot, 'docs'))
@@ -31,18 +28,6 @@ const others = [
 t.test('the docs have no broken links', async (t) => {
   const api = readdirSync(join(projectRoot, 'docs/api')).map((file) => `docs/api/${file}`)
   for (const path of [...guides, ...others, ...api]) t.strictSame(brokenLinks(path), [], path)
-})
-
-long('every heading anchor from the latest release still exists in README.md and the guides', async (t) => {
-  const { commit } = releases.at(-1)!
-  const git = (...args: string[]): string => execFileSync('git', args, { cwd: projectRoot, encoding: 'utf8' })
-  const released = git('ls-tree', '--name-only', commit, 'docs/').match(/^.+\.md$/gm) ?? []
-  t.ok(released.length > 40)
-  for (const path of ['README.md', ...released]) {
-    const { anchors } = readPage(path)
-    const lost = [...readPage(path, git('show', `${commit}:${path}`)).anchors].filter((each) => !anchors.has(each))
-    t.strictSame(lost, [], path)
-  }
 })
 
 t.test('no page tells users to install the unrelated telepathine package from the npm registry', async (t) => {

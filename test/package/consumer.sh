@@ -33,7 +33,7 @@ node dependencies.mjs
 node doors.mjs
 node doors.cjs
 node page.mjs
-# Bundled with its dependencies, as docs/start.md says.
+# Bundled with its dependencies, as docs/runtimes.md says.
 bundle=("$top/node_modules/.bin/esbuild" page.mjs --bundle --platform=node --log-level=warning)
 "${bundle[@]}" --format=cjs --outfile=bundles/page.cjs
 "${bundle[@]}" --format=esm --outfile=bundles/page.mjs \

@@ -22,7 +22,7 @@ const top = await mkdtemp(join(tmpdir(), 'telepathine-projects-'))
 const server = await postgres()
 const env = { ...process.env, QUEUE: server.url, NEXT_TELEMETRY_DISABLED: '1' }
 const install = 'npm install --no-audit --no-fund --prefer-offline'
-/** The pattern for Jest's `transformIgnorePatterns` in docs/start.md. */
+/** The pattern for Jest's `transformIgnorePatterns` in docs/runtimes.md. */
 const unconverted = '/node_modules/(?!.*telepathine)'
 
 async function run(cwd: string, line: string): Promise<void> {
