@@ -30,19 +30,19 @@ for (const { name, code } of programs) {
     const newcomer = await GuideRunner.create(t, { ...env, ...secrets, DATABASE_URL: 'file:queue' })
     for (const each of ['express', 'express-session', 'express-rate-limit', 'socket.io']) await newcomer.link(each)
     writeFileSync(join(newcomer.folder, 'program.mjs'), earlySignal + code)
-    const running = newcomer.start(`node program.mjs 0 ${code.includes('[port, directory]') ? 'data' : ''}`)
+    const running = newcomer.start(`node program.mjs 0 ${code.includes('[port, directory') ? 'data' : ''}`)
     t.equal(await running.ended, 0, running.output)
   })
 }
 
-t.test('the starts.js example keeps its count after both of its processes are stopped and restarted', async (t) => {
+t.test('the flags.js example keeps its map after both of its processes are stopped and restarted', async (t) => {
   const blocks = readPage('docs/persistence.md').blocks
   const newcomer = await GuideRunner.create(t)
-  await newcomer.follow(blocks.find(({ code }) => code.startsWith('// starts.js'))!)
-  const terminals = blocks.find(({ code }) => code.startsWith('node starts.js'))!
+  await newcomer.follow(blocks.find(({ code }) => code.startsWith('// flags.js'))!)
+  const terminals = blocks.find(({ code }) => code.startsWith('node flags.js'))!
   await newcomer.follow(terminals)
   await newcomer.leave()
-  await newcomer.follow({ ...terminals, prints: 'Start number 4' })
+  await newcomer.follow({ ...terminals, code: terminals.code.replace(' beta', '') })
 })
 
 t.test("the guide's Kubernetes startup probe passes only once the pod is in DNS and its port is open", async (t) => {
