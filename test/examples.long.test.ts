@@ -67,6 +67,7 @@ t.test('every example is covered by a test', async (t) => {
     'thumbnails',
     'topics.js',
     'workers.js',
+    'zones.js',
   ])
 })
 
@@ -669,6 +670,14 @@ t.test('the workers example forms a cluster, and replaces a worker that dies', a
   t.equal(await slow.status(), 200, 'a client that never finishes its second request does not delay the exit')
   workers.child.kill('SIGTERM')
   t.equal(await workers.ended, 0, workers.output)
+})
+
+t.test('the zones example calls another zone only when its own has no workers left', async (t) => {
+  const runner = await GuideRunner.create(t)
+  await runner.bring('examples')
+  const zones = runner.start('exec node examples/zones.js')
+  t.equal(await zones.ended, 0, zones.output)
+  t.match(zones.output, /^east 0, east 1\neast 1\nwest 2$/m)
 })
 
 t.test('the thumbnails example creates thumbnails, and reports files that are not images', async (t) => {
