@@ -285,9 +285,7 @@ export const idleSerf: Note = {
   setup:
     'All systems use their default intervals, and all threads are counted. The figures for telepathine and ' +
     'Moleculer include Node.js itself, whereas Serf is a native agent that runs alongside your application. Each ' +
-    'system is measured in turn for 15 s, and the range is across processes. The peers have been idle for only 40 ' +
-    "s, and usage falls over time: after 20 minutes, 32 peers used 0.22% of a core each, and Serf's agents 0.37% " +
-    '(one side-by-side run of `bench/idle.ts --rivals aged --minutes 20`).',
+    'system is measured in turn for 15 s, and the range is across processes. The peers have been idle for 40 s.',
   tradeOff:
     'Telepathine sends a heartbeat every 500 ms to detect frozen processes sooner, whereas Serf probes once per ' +
     'second. The rest of the gap is overhead.',

@@ -16,8 +16,6 @@ type MeasuredRow = Row & Result
 /** Returns the contents of bench/RESULTS.md. */
 export function renderResultsPage(results: Results): string {
   const all = measuredRows(results)
-  const origins = groupBy(all, ({ commit, machine }) => `commit ${commit}; ${machine}`)
-  const head = ['Row', 'Script and part', 'Samples', 'Started (UTC)', 'Load average', 'Background CPU before, after']
   const usedAlternatives = groupBy(all, ({ rival }) => rival).map(([, [first]]) => renderAlternative(first))
   const sections = Object.entries(topics).flatMap(([topic, heading]) => {
     const some = all.filter((row) => row.topic === topic)
@@ -43,12 +41,10 @@ factor of ${maxTieRatio} and one of them lies within the other's range.
 Telepathine is bundled the same way as in the package, and nothing is encrypted. All libraries run on the Node.js
 version shown below, although Graphile Worker and Keyv specify version 22 or later.
 
-${origins.map(([origin, same]) => renderOrigin(origin, same, all)).join('\n')}
+${renderRuns(all)}
 
-${table(head, all.map(methodologyCells))}
-
-The load average covers the minute before each benchmark, so it includes the previous one. Background CPU is the usage
-by other programs, sampled for one second. To rerun a single row, use \`npm run bench -- <row>\`. The
+\`bench/results.json\` in the repository records each row's sample count, start time and background load. To rerun a
+single row, use \`npm run bench -- <row>\` with a name from \`npm run bench -- --help\`. The
 [benchmark scripts](PROFILES.md) cover more alternatives and workloads, including more that telepathine loses.
 
 ### Versions and settings
@@ -96,18 +92,18 @@ function renderRemarks(all: readonly MeasuredRow[]): string {
 }
 
 /**
- * Renders a list item that names a commit and machine, and the rows that were measured there. After a full run, it says
- * "All rows" instead of listing them.
+ * Lists the date, commit and machine of each run. The run with the most rows comes last, so that only the rows of the
+ * other runs have to be named.
  */
-function renderOrigin(origin: string, same: readonly MeasuredRow[], all: readonly MeasuredRow[]): string {
-  const which = same.length === all.length ? 'All rows' : same.map(({ id }) => `\`${id}\``).join(', ')
-  return `- ${which}: ${origin}.`
-}
-
-function methodologyCells({ id, script, part, figure, date, load }: MeasuredRow): string[] {
-  const loads = load ? [String(load.average), `${load.busy.join('%, ')}%`] : ['not recorded', 'not recorded']
-  const time = date.slice(0, 16).replace('T', ' ')
-  return [`\`${id}\``, `\`${script}.ts ${part}\``, String(figure?.ours?.count ?? 0), time, ...loads]
+function renderRuns(all: readonly MeasuredRow[]): string {
+  const runs = groupBy(all, ({ date, commit, machine }) => `${date.slice(0, 10)}, commit ${commit}; ${machine}`)
+  runs.sort(([, a], [, b]) => a.length - b.length)
+  const remaining = runs.length === 1 ? 'All rows' : 'All other rows'
+  const items = runs.map(([run, same], i) => {
+    const which = i === runs.length - 1 ? remaining : same.map(({ label }) => `*${label}*`).join(', ')
+    return `- ${which}: ${run}.`
+  })
+  return items.join('\n')
 }
 
 function renderAlternative({ rival, versions }: MeasuredRow): string {

@@ -9,7 +9,6 @@ const origin: Result = { date: '2026-01-02T03:04:05Z', seconds: 1, commit: 'abc'
 const results: Results = {
   events: {
     ...origin,
-    load: { average: 0.4, busy: [1, 2] },
     figure: { name: '', unit: '1/s', better: 'more', ours: summarize([300]), rivals: { nats: summarize([100]) } },
   },
   'store-get': {
@@ -68,11 +67,18 @@ t.test('no trade-off note is shown for a benchmark that telepathine wins or ties
   for (const page of [pageAt(1), pageAt(2)]) for (const { id, tradeOff } of rows) t.notMatch(page, tradeOff, id)
 })
 
-t.test('the results page reports the machine load, and the commit that each benchmark ran on', async (t) => {
-  t.match(renderResultsPage(results), '| 2026-01-02 03:04 | 0.4 | 1%, 2% |')
-  t.match(renderResultsPage(results), '- All rows: commit abc; two cores.')
-  const mixed = renderResultsPage({ ...results, locks: { ...origin, commit: 'def', failure: 'it crashed' } })
-  t.match(mixed, '- `events`, `store-get`: commit abc; two cores.\n- `locks`: commit def; two cores.')
+t.test('the results page reports the date, commit and machine of each run', async (t) => {
+  t.match(renderResultsPage(results), '\n\n- All rows: 2026-01-02, commit abc; two cores.\n\n')
+  const label = rows.find(({ id }) => id === 'locks')?.label
+  const reruns: [Partial<Result>, string][] = [
+    [{ date: '2026-01-03T00:00:00Z' }, '2026-01-03, commit abc; two cores'],
+    [{ commit: 'def' }, '2026-01-02, commit def; two cores'],
+    [{ machine: 'four cores' }, '2026-01-02, commit abc; four cores'],
+  ]
+  for (const [change, run] of reruns) {
+    const page = renderResultsPage({ ...results, locks: { ...origin, ...change, failure: 'it crashed' } })
+    t.match(page, `- *${label}*: ${run}.\n- All other rows: 2026-01-02, commit abc; two cores.`)
+  }
 })
 
 t.test('updating README.md replaces only the text between its markers', async (t) => {
