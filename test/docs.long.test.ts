@@ -14,7 +14,7 @@ const chosen = process.env['TELEPATHINE_PAGES']?.match(/\S+/g)
 t.jobs = 2
 t.setTimeout(fileTimeoutMs)
 
-for (const path of chosen ?? ['README.md', ...guides, 'SECURITY.md', 'CONTRIBUTING.md']) {
+for (const path of chosen ?? ['README.md', ...guides, 'SECURITY.md', 'CONTRIBUTING.md', 'simulation/README.md']) {
   t.test(`the code in ${path} runs as shown`, async (t) => {
     if (path !== 'docs/postgres.md') return runGuide(t, path)
     if (noPostgres !== undefined) return void t.pass(path, { skip: noPostgres })

@@ -29,6 +29,7 @@ locked() {
 npm install --no-audit --no-fund --prefer-offline "$tarball"
 npm ls --all
 node dependencies.mjs
+(cd "$top" && node --import tsx test/package/links.ts "$project/node_modules/telepathine")
 
 node doors.mjs
 node doors.cjs

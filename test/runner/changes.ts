@@ -42,6 +42,7 @@ export const partsByPath: Readonly<Record<string, string>> = {
   'lib/pubsub/': `${layerParts} redis`,
   'lib/servent/': layerParts,
   'lib/cli/': `${layerParts} archive seeds network`,
+  'simulation/README.md': 'guides-package programs-examples browser',
   'simulation/': 'long seeds search releases programs guides-package browser',
   'examples/': 'programs guides-package browser network redis',
   'build/': `${packagingParts} cost audit browser`,
