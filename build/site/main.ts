@@ -25,7 +25,6 @@ import {
   homePage,
   isApi,
   isImage,
-  isLibrary,
   type Link,
   readPages,
   replaceLinks,
@@ -153,7 +152,6 @@ function addDocuments(parent: ProjectReflection): void {
 function fillDocuments(): void {
   for (const [path, { markdown }] of pages) {
     const text = replaceLinks(path, markdown, (link) => {
-      if (isLibrary(link.path)) return link.text
       if (isImage(link.path)) images.add(link.path)
       return `[${link.text}](${posix.relative(posix.dirname(path), siteUrl(link.path, link.anchor))})`
     })

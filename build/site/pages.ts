@@ -18,8 +18,6 @@ export interface Link {
 export const homePage = 'README.md'
 export const isImage = (path: string): boolean => /\.(png|svg)$/.test(path)
 export const isApi = (path: string): boolean => path.startsWith('docs/api/')
-/** Whether a path is in the library's source. The site omits those files, so links to them become plain text. */
-export const isLibrary = (path: string): boolean => path.startsWith('lib/')
 
 /** Matches links. It also matches fenced blocks and inline code, so that links inside them are left unchanged. */
 const linkPattern = /^```[^]*?^```$|`[^`]+`|\[((?:`[^`]+`|[^\]`[])*)\]\(([^)\s]+)\)/gm
@@ -27,8 +25,8 @@ const headingPattern = /^```[^]*?^```$|^#+ (.+)$/gm
 const languages: Readonly<Record<string, string>> = { '': 'text', service: 'ini' }
 
 /**
- * Returns README.md and the files that it links to, directly or indirectly, keyed by path. Images, the API reference
- * and the library's source are excluded.
+ * Returns README.md and the files that it links to, directly or indirectly, keyed by path. Images and the API
+ * reference are excluded.
  */
 export function readPages(): Map<string, Page> {
   const pages = new Map<string, Page>()
@@ -37,7 +35,7 @@ export function readPages(): Map<string, Page> {
     const page = readPage(path)
     pages.set(path, page)
     for (const link of extractLinks(path, page.markdown)) {
-      if (![isImage, isApi, isLibrary].some((is) => is(link.path))) paths.add(link.path)
+      if (!isImage(link.path) && !isApi(link.path)) paths.add(link.path)
     }
   }
   return pages
@@ -87,20 +85,12 @@ function extractLinks(from: string, markdown: string): Link[] {
   return links
 }
 
-/**
- * Returns the sidebar groups: the rows of the README's "Documentation" table, with "Features" inserted second. Each
- * page only appears once.
- */
+/** Returns the sidebar groups, which are the rows of the README's "Documentation" table. */
 export function parseSidebarGroups(readme: string): [title: string, links: Link[]][] {
-  const [features = '', more = ''] = ['Features', 'Documentation'].map((title) =>
-    readme.split(/^## /m).find((section) => section.startsWith(`${title}\n`)),
-  )
-  const rows = [...more.matchAll(/^\| \**(.+?)\** \| (\[.*)$/gm)].map(([, title = '', cell = '']) => ({ title, cell }))
-  rows.splice(1, 0, { title: 'Features', cell: features })
-  const seen = new Set<string>()
-  return rows.map(({ title, cell }) => [
+  const table = readme.split(/^## /m).find((section) => section.startsWith('Documentation\n')) ?? ''
+  return [...table.matchAll(/^\| \**(.+?)\** \| (\[.*)$/gm)].map(([, title = '', cell = '']) => [
     title,
-    extractLinks(homePage, cell).filter(({ path }) => !seen.has(path) && seen.add(path)),
+    extractLinks(homePage, cell),
   ])
 }
 

@@ -63,7 +63,7 @@ t.test('every link in the pages, sidebar and search index points to an existing 
 t.test('each guide keeps its title and anchors, and appears once in the sidebar', async (t) => {
   t.strictSame(
     sidebar.slice(0, 3).map(({ text }) => text),
-    ['Start here', 'Features', 'More features'],
+    ['Start here', 'More features', 'Development'],
   )
   for (const { text, anchors, url } of guides) {
     const title = /^# (.+)/m.exec(text)![1]!
