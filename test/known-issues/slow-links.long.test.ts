@@ -1,0 +1,271 @@
+import t, { type Test } from 'tap'
+import type { Telepathine } from '../../lib/index.js'
+import type { Simulation } from '../../simulation/index.js'
+import { Arrivals, formed, range, runUntil, throttle } from '../gossip/fixtures/narrow.js'
+
+const text = (bytes: number): string => 'x'.repeat(bytes)
+const sum = (values: readonly number[]): number => values.reduce((total, value) => total + value, 0)
+const median = (values: readonly number[]): number => values.toSorted((a, b) => a - b)[values.length >> 1]!
+
+/** Runs a scenario with each seed from 1 to `count`, and returns the results. */
+async function withSeeds<T>(count: number, run: (seed: number) => Promise<T>): Promise<T[]> {
+  const results: T[] = []
+  for (let seed = 1; seed <= count; seed++) results.push(await run(seed))
+  return results
+}
+
+/** Runs until `joined()` resolves, and returns how long that took and what `inspect` returned at that moment. */
+async function join<T>(sim: Simulation, peer: Telepathine, inspect: () => T): Promise<T & { ms: number }> {
+  const start = sim.now()
+  let result: (T & { ms: number }) | undefined
+  void peer.joined().then(() => (result = { ...inspect(), ms: Math.round(sim.now() - start) }))
+  await runUntil(sim, () => result !== undefined)
+  return result!
+}
+
+/**
+ * Writes 500 kB on each side of a partition, and heals it. Returns the time to converge, and the fraction of the
+ * traffic that the two busiest of the ten peers sent.
+ */
+async function healPartition(t: Test, seed: number, kind: 'map' | 'keys', sendBytesPerSecond: number) {
+  const sim = await formed(t, { peers: 10, seed, latencyMs: [2, 3] })
+  const writers = [sim.peers[0]!, sim.peers[5]!]
+  sim.partition(range(5))
+  await sim.run(7_000)
+  for (const writer of writers) {
+    for (const i of range(250)) (kind === 'map' ? writer.map('m') : writer).set(`${writer.name} ${i}`, text(2_000))
+  }
+  await sim.run(4_000)
+  sim.heal()
+  for (const i of range(10)) sim.network.throttle(i, { sendBytesPerSecond })
+  const before = sim.stats().peers
+  const hasAll = (peer: Telepathine): boolean =>
+    kind === 'map'
+      ? peer.map('m').size === 500
+      : writers.every((writer) => writer === peer || peer.getRemoteKeys(writer.name).length === 250)
+  const ms = await runUntil(sim, () => sim.peers.every(hasAll))
+  const sent = sim.stats().peers.map(({ bytes }, i) => bytes - before[i]!.bytes)
+  return { ms, busiestShare: sum(sent.toSorted((a, b) => b - a).slice(0, 2)) / sum(sent) }
+}
+
+t.test('known issue: Slow map repair', async (t) => {
+  const medians = async (kind: 'map' | 'keys', bytesPerSecond: number) => {
+    const runs = await withSeeds(5, (seed) => healPartition(t, seed, kind, bytesPerSecond))
+    return { ms: median(runs.map(({ ms }) => ms)), share: median(runs.map(({ busiestShare }) => busiestShare)) }
+  }
+  const [map, keys] = [await medians('map', 100_000), await medians('keys', 100_000)]
+  t.ok(
+    map.share > 0.5,
+    `two of the ten peers send most of the map (${map.share.toFixed(2)}; keys: ${keys.share.toFixed(2)})`,
+  )
+  t.ok(map.ms > 1.4 * keys.ms, `a map converges in ${map.ms} ms, and as many per-peer keys in ${keys.ms} ms`)
+
+  const { ms } = await medians('map', 1_000_000)
+  t.ok(ms < 5_000, `workaround: with ten times the bandwidth, the map converges in ${ms} ms`)
+})
+
+/** Calls `write` every `ms` milliseconds. Returns a function that stops the writes. */
+function repeat(peer: Telepathine, ms: number, write: () => unknown): () => void {
+  let isOn = true
+  peer.every(ms, () => isOn && write())
+  return () => void (isOn = false)
+}
+
+/** Rewrites a random one of 200 keys of 1 kB, at the given rate. Returns a function that stops the writes. */
+function rewriteKeys(writer: Telepathine, seed: number, bytesPerSecond: number): () => void {
+  let random = seed
+  return repeat(writer, 1_000_000 / bytesPerSecond, () => {
+    random = (random * 48_271) % 2_147_483_647
+    writer.set(`k${random % 200}`, [random, text(1_000)])
+  })
+}
+
+/**
+ * Runs for 20 s while peer 0 rewrites its keys, and the peer at index `owner` updates a status ten times per second.
+ * Returns the highest age of that status at a reader whose link carries 100 kB/s, and how many other writes it got.
+ */
+async function watchStatus(t: Test, bytesPerSecond: number, owner: number) {
+  const sim = await formed(t, { peers: 4 })
+  const [writer, reader] = sim.peers as [Telepathine, Telepathine]
+  const statusOwner = sim.peers[owner]!
+  sim.network.throttle(1, { receiveBytesPerSecond: 100_000 })
+  const result = { maxAgeMs: 0, otherWrites: 0 }
+  reader.on('set', (_, key) => void (key !== 'status' && result.otherWrites++))
+  rewriteKeys(writer, 1, bytesPerSecond)
+  for (const start = sim.now(); sim.now() < start + 20_000;) {
+    statusOwner.set('status', sim.now())
+    await sim.run(100)
+    const writtenAt = (reader.getRemote(statusOwner.name, 'status') as number | undefined) ?? start
+    result.maxAgeMs = Math.max(result.maxAgeMs, Math.round(sim.now() - writtenAt))
+  }
+  return result
+}
+
+t.test('known issue: Stale or missing hot keys', async (t) => {
+  await t.test('a frequently updated key stays stale on an overloaded link', async (t) => {
+    const { maxAgeMs, otherWrites } = await watchStatus(t, 200_000, 0)
+    t.ok(maxAgeMs > 10_000, `the status is ${maxAgeMs} ms old, although the link can carry all keys in 2 s`)
+    t.ok(otherWrites > 1_000, `${otherWrites} writes to the other keys arrive in the meantime`)
+
+    t.ok((await watchStatus(t, 25_000, 0)).maxAgeMs < 3_000, 'workaround: it is current if the peer writes less')
+    t.ok((await watchStatus(t, 200_000, 2)).maxAgeMs < 3_000, 'workaround: it is current if an idle peer writes it')
+  })
+
+  await t.test('a frequently updated key is missing although isComplete is true', async (t) => {
+    const runs = await withSeeds(5, async (seed) => {
+      const sim = await formed(t, { peers: 2, seed, latencyMs: [18, 22] })
+      const writer = sim.peers[0]!
+      for (const i of range(200)) writer.set(`k${i}`, text(1_000))
+      writer.set('status', sim.now())
+      await sim.run(1_000)
+      const stopLoad = rewriteKeys(writer, seed, 150_000)
+      writer.every(100, () => writer.set('status', sim.now()))
+      const peer = sim.add()
+      throttle(sim, [2], 100_000)
+      const hasStatus = (): boolean => peer.getRemote(writer.name, 'status') !== undefined
+      const { isMissing } = await join(sim, peer, () => ({ isMissing: peer.isComplete && !hasStatus() }))
+
+      let isKnown = false
+      peer.know('status', () => void (isKnown = hasStatus()))
+      // The key may not arrive for as long as the overload lasts.
+      stopLoad()
+      await runUntil(sim, () => isKnown)
+      return { isMissing, isKnown }
+    })
+    t.ok(
+      runs.some(({ isMissing }) => isMissing),
+      'joined() resolves with isComplete true, but without a key that was set before the peer started',
+    )
+    t.ok(
+      runs.every(({ isKnown }) => isKnown),
+      'workaround: know reports the key',
+    )
+  })
+})
+
+t.test('known issue: Large values sent twice', async (t) => {
+  const arrivals = new Arrivals(t)
+  /** Writes 1 MB in `parts`, at half the speed of a reader's link. Returns how often the data crosses that link. */
+  const countCopies = async (seed: number, parts: number): Promise<number> => {
+    const sim = await formed(t, { peers: 3, seed })
+    const [writer, reader] = sim.peers as [Telepathine, Telepathine]
+    sim.network.throttle(1, { receiveBytesPerSecond: 200_000 })
+    arrivals.clear()
+    for (const i of range(parts)) {
+      writer.set(`part ${i}`, text(1_000_000 / parts))
+      await sim.run(10_000 / parts)
+    }
+    await runUntil(sim, () => reader.getRemoteKeys(writer.name).length === parts)
+    await sim.run(15_000)
+    return Math.round(arrivals.bytes({ self: reader.name }) / 10_000) / 100
+  }
+  const whole = await withSeeds(3, (seed) => countCopies(seed, 1))
+  t.ok(Math.max(...whole) > 1.5, `most of a value that takes 5 s to transfer arrives twice (${whole.join(', ')} times)`)
+
+  // Splitting alone isn't enough, because parts that are written together can also be sent twice.
+  const split = await withSeeds(3, (seed) => countCopies(seed, 100))
+  t.ok(Math.max(...split) < 1.1, `workaround: 10 kB parts written over time arrive once (${split.join(', ')} times)`)
+})
+
+t.test('known issue: Slow join after large writes', async (t) => {
+  const joinAndWrite = async (seed: number, writes: 'before' | 'after') => {
+    const sim = await formed(t, { peers: 3, seed, latencyMs: [10, 11] })
+    const seeds = [...sim.peers]
+    for (const each of seeds) for (const i of range(25)) each.set(`price ${i}`, text(4_000))
+    await sim.run(1_000)
+    const peer = sim.add()
+    sim.network.throttle(3, { sendBytesPerSecond: 125_000, receiveBytesPerSecond: 2_000_000 })
+    const write = (): void => range(250).forEach((i) => peer.set(`stock ${i}`, text(4_000)))
+    if (writes === 'before') write()
+    const { ms } = await join(sim, peer, () => ({}))
+    if (writes === 'after') write()
+    await runUntil(sim, () => seeds.every((each) => each.getRemoteKeys(peer.name).length === 250))
+    return ms
+  }
+  const before = await withSeeds(3, (seed) => joinAndWrite(seed, 'before'))
+  t.ok(median(before) > 5_000, `joined() waits behind 1 MB of the peer's own writes (${before.join(', ')} ms)`)
+
+  const after = await withSeeds(3, (seed) => joinAndWrite(seed, 'after'))
+  t.ok(Math.max(...after) < 2_000, `workaround: it is fast if the peer writes afterward (${after.join(', ')} ms)`)
+})
+
+t.test('known issue: Incomplete join on a busy link', async (t) => {
+  /** Joins over a 1 Mbit/s link, and then waits for `isComplete`. Peer 0 has 100 keys. */
+  const joinSlowly = async (sim: Simulation, loads: readonly (() => void)[] = []) => {
+    const arrivals = new Arrivals(t)
+    const peer = sim.add()
+    throttle(sim, [sim.peers.length - 1], 125_000)
+    const countKeys = (): number => peer.getRemoteKeys(sim.peers[0]!.name).length
+    const atJoined = await join(sim, peer, () => ({
+      isComplete: peer.isComplete,
+      keys: countKeys(),
+      bytes: arrivals.bytes({ self: peer.name }),
+    }))
+    // The sync may not finish for as long as the link is saturated.
+    for (const stop of loads) stop()
+    await runUntil(sim, () => peer.isComplete)
+    const gaveUpWhileReceiving = !atJoined.isComplete && atJoined.keys < 100 && atJoined.bytes > 300_000
+    return { gaveUpWhileReceiving, atJoined, keysWhenComplete: countKeys() }
+  }
+  const writeKeys = async (sim: Simulation): Promise<void> => {
+    for (const i of range(100)) sim.peers[0]!.set(`k${i}`, text(1_000))
+    await sim.run(1_000)
+  }
+
+  await t.test('300 peers have recently left', async (t) => {
+    const sim = await formed(t, { peers: 3 })
+    for (let i = 0; i < 300; i++) {
+      const client = sim.add()
+      client.set('role', text(100))
+      await join(sim, client, () => ({}))
+      await client.stop()
+    }
+    await writeKeys(sim)
+    const { gaveUpWhileReceiving, atJoined, keysWhenComplete } = await joinSlowly(sim)
+    t.ok(gaveUpWhileReceiving, `joined() gives up although data is arriving: ${JSON.stringify(atJoined)}`)
+    t.equal(keysWhenComplete, 100, 'workaround: the peer has all keys once isComplete is true')
+  })
+
+  await t.test("other peers' events saturate the link", async (t) => {
+    const runs = await withSeeds(5, async (seed) => {
+      const sim = await formed(t, { peers: 5, seed, latencyMs: [18, 22] })
+      await writeKeys(sim)
+      const loads = sim.peers.slice(1).map((sender) => repeat(sender, 32, () => sender.say('tick', text(1_000))))
+      return joinSlowly(sim, loads)
+    })
+    t.ok(
+      runs.some(({ gaveUpWhileReceiving }) => gaveUpWhileReceiving),
+      `joined() gives up although data is arriving: ${JSON.stringify(runs.map(({ atJoined }) => atJoined))}`,
+    )
+    t.ok(
+      runs.every(({ keysWhenComplete }) => keysWhenComplete === 100),
+      'workaround: the peer has all keys once isComplete is true',
+    )
+  })
+})
+
+t.test('known issue: Shutdown timeout on a very slow link', async (t) => {
+  /** Stops a peer that has to hand off 75 kB over a 10 kB/s link, which needs 7.5 s. */
+  const stopAfterPartition = async (timeoutMS: number) => {
+    const sim = await formed(t, { peers: 2 })
+    const [reader, leaver] = sim.peers as [Telepathine, Telepathine]
+    sim.partition([1])
+    leaver.map('m').set('large', text(75_000))
+    await sim.run(8_000)
+    sim.heal()
+    sim.network.throttle(0, { receiveBytesPerSecond: 10_000 })
+    await runUntil(sim, () => leaver.livePeers().length === 1)
+    const before = sim.stats().bytes
+    const code = await leaver.stop({ timeoutMS }).then(
+      () => undefined,
+      (error: { code: string }) => error.code,
+    )
+    return { code, hasValue: reader.map('m').has('large'), bytes: sim.stats().bytes - before }
+  }
+  const { code, hasValue } = await stopAfterPartition(12_000)
+  t.strictSame([code, hasValue], ['ERR_TIMEOUT', false], 'stop() times out after 12 s, and the value is lost')
+
+  const patient = await stopAfterPartition(60_000)
+  t.ok(patient.bytes > 1.5 * 75_000, `parts of the value are sent again (${patient.bytes} bytes in total)`)
+  t.strictSame([patient.code, patient.hasValue], [undefined, true], 'workaround: a higher timeoutMS hands it off')
+})
