@@ -1,4 +1,4 @@
-import { readdirSync, readFileSync } from 'node:fs'
+import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -28,6 +28,15 @@ const others = [
 t.test('the docs have no broken links', async (t) => {
   const api = readdirSync(join(projectRoot, 'docs/api')).map((file) => `docs/api/${file}`)
   for (const path of [...guides, ...others, ...api]) t.strictSame(brokenLinks(path), [], path)
+})
+
+t.test('every source path in ARCHITECTURE.md exists', async (t) => {
+  const paths = captured(readPage('ARCHITECTURE.md').text, /`((?:lib|test|simulation|bench|build)\/[\w./-]*)`/g)
+  t.ok(paths.length > 100)
+  t.strictSame(
+    paths.filter((path) => !existsSync(join(projectRoot, path))),
+    [],
+  )
 })
 
 t.test('no page tells users to install the unrelated telepathine package from the npm registry', async (t) => {
@@ -61,9 +70,28 @@ t.test('only the upgrade and migration guides mention earlier releases', async (
   }
 })
 
-t.test('README.md links to every guide', async (t) => {
-  const { links } = readPage('README.md')
-  for (const path of guides) t.ok(links.includes(path), path)
+/** The links in the README's "Documentation" table, from which the site's sidebar is built. */
+const contents = readPage('README.md', /^## Documentation$[^]*?^## /m.exec(readPage('README.md').text)![0]).links
+
+t.test("the README's table of contents lists every guide once", async (t) => {
+  for (const path of guides) t.equal(contents.filter((link) => link === path).length, 1, path)
+})
+
+t.test('each page of the main path ends with a link to the next one', async (t) => {
+  const mainPath = contents.slice(0, contents.indexOf('docs/production.md') + 1)
+  t.ok(mainPath.length > 10)
+  for (const [i, path] of mainPath.slice(0, -1).entries())
+    t.equal(`docs/${readPage(path).links.at(-1)}`, mainPath[i + 1], path)
+})
+
+t.test('each known issue has a workaround and a test that reproduces it', async (t) => {
+  const rows = [...readPage('docs/known-faults.md').text.matchAll(/^\| \*\*(.+?)\*\* \|(.*)\|$/gm)]
+  for (const [, name, cells = ''] of rows) t.match(cells, /^ \S.* \| \S/, `${name} has a workaround`)
+  const tested = readdirSync(join(projectRoot, 'test/known-issues'))
+    .filter((file) => file.endsWith('.test.ts'))
+    .map((file) => readFileSync(join(projectRoot, 'test/known-issues', file), 'utf8'))
+    .flatMap((source) => captured(source, /'known issue: ([^']+)'/g))
+  t.strictSame(rows.map(([, name = '']) => name).toSorted(), tested.toSorted())
 })
 
 t.test('each replacement snippet in the tables of docs/migrating.md also appears in one of its examples', async (t) => {
