@@ -234,8 +234,21 @@ export type Name = keyof DiagnosticMessages
 /** The name of a tracing channel. */
 export type TraceName = keyof DiagnosticTraces
 
+/**
+ * The type argument at `Position` of a Node.js channel that publishes `Message`. The other argument is the store type,
+ * and their order differs between versions of `@types/node`.
+ */
+export type ChannelArgument<Position extends 1 | 2, Message> = Parameters<
+  Channel<1, 2>['runStores']
+>[0] extends Position
+  ? Message
+  : unknown
+
 /** A diagnostics channel with typed messages. */
-export type Told<N extends Name> = Channel<unknown, DiagnosticMessages[N]>
+export type Told<N extends Name> = Channel<
+  ChannelArgument<1, DiagnosticMessages[N]>,
+  ChannelArgument<2, DiagnosticMessages[N]>
+>
 
 function typedChannel<N extends Name>(name: N): Told<N> {
   return channel(name) as Told<N>
@@ -262,7 +275,12 @@ export const channels: { readonly [N in Name]: Told<N> } = {
 }
 
 /** The tracing channels that this library publishes to, keyed by name. */
-export const traces: { readonly [N in TraceName]: TracingChannel<unknown, DiagnosticTraces[N]> } = {
+export const traces: {
+  readonly [N in TraceName]: TracingChannel<
+    ChannelArgument<1, DiagnosticTraces[N]>,
+    ChannelArgument<2, DiagnosticTraces[N]>
+  >
+} = {
   'telepathine:call': tracingChannel<unknown, CallMessage>('telepathine:call'),
   'telepathine:serve': tracingChannel<unknown, ServeMessage>('telepathine:serve'),
 }

@@ -13,7 +13,7 @@ cd "$project"
 cp "$fixtures"/* .
 echo '{ "name": "bundlers", "private": true }' > package.json
 npm install --no-audit --no-fund "$tarball" rollup @rollup/plugin-node-resolve @rollup/plugin-commonjs webpack jest \
-  typescript @types/node@20
+  typescript
 npm ls
 node doors.mjs
 node doors.cjs
@@ -30,5 +30,8 @@ node -e '
 node "$alone/webpack/main.js"
 
 NODE_OPTIONS=--experimental-vm-modules npx --no-install -- jest peer.test.js
-npx --no-install -- tsc --noEmit --strict --exactOptionalPropertyTypes --target es2023 \
-  --lib es2023,esnext.disposable --types node --module nodenext esm.mts commonjs.cts
+for types in 20 latest; do
+  npm install --no-audit --no-fund "@types/node@$types"
+  npx --no-install -- tsc --noEmit --strict --exactOptionalPropertyTypes --target es2023 \
+    --lib es2023,esnext.disposable --types node --module nodenext esm.mts commonjs.cts
+done
