@@ -58,6 +58,7 @@ t.test('every example is covered by a test', async (t) => {
     'collapse-counters.js', // See test/cluster/collapse-counters.long.test.ts.
     'counter.js',
     'cron.js',
+    'editor.js', // See test/cluster/editor.long.test.ts.
     'flexible', // Tested in test/package/redis, which installs its dependency.
     'nest',
     'notes',

@@ -50,6 +50,10 @@ done
 # The engines of durable work are not installed with it: one that is missing is named, one that is there works.
 node engines.mjs
 npm install --no-audit --no-fund --prefer-offline --save-exact "$(locked lmdb)"
+# The guides skip a block if the packages that it needs aren't installed in this project.
+if [ $# -eq 1 ] || [[ " ${*:2} " == *' docs/recipes.md '* ]]; then
+  npm install --no-audit --no-fund --prefer-offline --save-exact "$(locked graphql)" "$(locked graphql-yoga)"
+fi
 (cd "$top" && export TELEPATHINE_PAGES="${*:2}" &&
   TELEPATHINE_INSTALLED=$project node --import tsx test/runner/run.ts test/docs.long.test.ts)
 

@@ -59,6 +59,7 @@ export const deepSuites: Readonly<Record<string, readonly string[]>> = {
     'test/cluster/apps.',
     'test/cluster/guide-startup.',
     'test/cluster/collapse-counters.',
+    'test/cluster/editor.',
   ],
   'programs-commands': ['test/cli/'],
   'guides-install': ['test/readme.'],
