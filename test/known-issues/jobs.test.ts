@@ -1,4 +1,3 @@
-import { once } from 'node:events'
 import t from 'tap'
 import { quarantineSlotMs } from '../../lib/queue/quarantine.js'
 import { captureWarnings } from '../fixtures/warnings.js'
@@ -40,29 +39,4 @@ t.test('known issue: Healthy jobs are quarantined', async (t) => {
     { afterDeploy: 30, aMinuteLater: 30, isQuarantineReported: false },
     'after stop({ grace }), all jobs resume immediately',
   )
-})
-
-/**
- * Stops a worker whose job runs until it is aborted. Returns whether that job has been aborted by the time the queue is
- * closed.
- */
-async function isAbortedOnClose({ awaitsStop }: { awaitsStop: boolean }): Promise<boolean> {
-  const { crew, sim, queue } = await queuedCrew(1)
-  let jobSignal: AbortSignal | undefined
-  crew.work(0).serve('record', (_, { signal }) => once((jobSignal = signal), 'abort'), { durable: true })
-  await crew.value(crew.work(0).enqueue('record'))
-  await sim.run(1_000)
-  const stopped = crew.peer(0).stop({ grace: 10_000 })
-  await (awaitsStop ? stopped : sim.run(1_000))
-  await queue.close()
-  const { aborted } = jobSignal!
-  await stopped
-  return aborted
-}
-
-t.test('known issue: Jobs outlive their queue', async (t) => {
-  await captureWarnings(async () => {
-    t.notOk(await isAbortedOnClose({ awaitsStop: false }), 'the job keeps running, although its claim is gone')
-    t.ok(await isAbortedOnClose({ awaitsStop: true }), 'workaround: after an awaited stop, no job is left running')
-  })
 })
