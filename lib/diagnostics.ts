@@ -91,7 +91,10 @@ export interface GossipMessage {
   readonly self: string
   /** The recipient of a sent message, or the sender's address for a received one (a socket address for datagrams). */
   readonly peer: string
-  /** The type of gossip message, or `unknown` for a type added in a newer release. */
+  /**
+   * The type of gossip message, or `unknown` for a type added in a newer release. It can also be `offer`, `pull`,
+   * `part` or `table`, which this union omits so that existing exhaustive checks still compile.
+   */
   readonly kind: 'heartbeat' | 'echo' | 'digest' | 'delta' | 'news' | 'unknown'
   /** Whether the message was sent as a datagram or over a stream. */
   readonly via: 'datagram' | 'stream'
