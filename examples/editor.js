@@ -7,6 +7,7 @@
 // Connect a client to any of them:
 //
 //   new HocuspocusProvider({ url: 'ws://127.0.0.1:9000', name: 'notes', document })
+import { setTimeout as sleep } from 'node:timers/promises'
 import { Server } from '@hocuspocus/server'
 import { Telepathine } from 'telepathine'
 import { pubsub } from 'telepathine/pubsub'
@@ -25,8 +26,17 @@ const server = new Server({
     // Register the document first, so that it receives the edits that are published while it catches up.
     documents.set(documentName, document)
     document.on('destroy', () => documents.delete(documentName))
-    await peer.joined()
-    await catchUp(document)
+    try {
+      await peer.joined()
+      await catchUp(document)
+    } catch (error) {
+      document.destroy() // Hocuspocus 3 doesn't do this, and the document's timer would keep the process running.
+      throw error
+    }
+  },
+  async afterLoadDocument(payload) {
+    // Schedule a save, because the server that supplied the latest edits might crash before it saves them.
+    void payload.instance.storeDocumentHooks(payload.document, payload)
   },
   async onChange({ documentName, update, transactionOrigin }) {
     if (transactionOrigin === remote) return
@@ -39,7 +49,9 @@ const server = new Server({
       return Y.encodeStateAsUpdate(document)
     }
     // Hocuspocus 3 crashes the process if this hook rejects.
-    await store.update(documentName, merge).catch((error) => console.error(`cannot save ${documentName}: ${error}`))
+    await withRetries(() => store.update(documentName, merge)).catch((error) => {
+      console.error(`cannot save ${documentName}: ${error}`)
+    })
   },
   async connected({ connection }) {
     if (isStopping) disconnect(connection)
@@ -69,7 +81,20 @@ async function catchUp(document) {
   const request = { name: document.name, stateVector: Y.encodeStateVector(document) }
   for await (const { value } of work.gather('yjs:diff', request, { ttl: 5_000 })) apply(document, value)
   // Read the store last, because a server that has just closed the document saved it first.
-  apply(document, await store.get(document.name))
+  apply(document, await withRetries(() => store.get(document.name)))
+}
+
+/** Retries a store operation until the database is available again. Meanwhile, the document stays in memory. */
+async function withRetries(operation) {
+  for (;;) {
+    try {
+      return await operation()
+    } catch (error) {
+      if (error.code !== 'ERR_QUEUE') throw error
+      console.error(`retrying: ${error}`)
+      await sleep(1_000)
+    }
+  }
 }
 
 function apply(document, update) {

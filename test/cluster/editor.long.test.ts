@@ -6,6 +6,7 @@ import { GuideRunner, type RunningCommand } from '../fixtures/guide-runner.js'
 import { fileTimeoutMs } from '../fixtures/limits.js'
 import { freePorts } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
+import { noPostgres, postgres } from '../queue/fixtures/postgres.js'
 
 t.setTimeout(fileTimeoutMs)
 
@@ -16,7 +17,7 @@ interface Server {
 
 interface ServerOptions {
   readonly seeds?: readonly Server[]
-  /** The queue's directory. Servers with different directories can only get edits from each other. */
+  /** The queue's directory or URL. Servers with different queues can only get edits from each other. */
   readonly queue?: string
 }
 
@@ -27,7 +28,8 @@ async function createProject(t: Test): Promise<(options?: ServerOptions) => Prom
   for (const name of ['@hocuspocus/server', 'yjs']) await runner.link(name)
   return async ({ seeds = [], queue = 'queue' } = {}) => {
     const args = [await freePorts(1), ...seeds.map(({ address }) => address)]
-    const command = runner.start(`QUEUE=file:./${queue} exec node examples/editor.js ${args.join(' ')}`)
+    const url = queue.includes('://') ? queue : `file:./${queue}`
+    const command = runner.start(`QUEUE='${url}' exec node examples/editor.js ${args.join(' ')}`)
     if (!(await command.says((text) => text.includes('is up')))) throw new Error(command.output)
     return { address: `127.0.0.1:${args[0]}`, command }
   }
@@ -201,4 +203,46 @@ t.test('a document that is too large for the store is reported, and the server k
   const anna = await new Client(t, a).type('x'.repeat(2 ** 20)).synced()
   await until(() => a.command.output.includes('cannot save notes'))
   t.equal((await new Client(t, a).synced()).text.length, anna.text.length)
+})
+
+t.test('a server saves the edits that it fetched from a server that then crashes', async (t) => {
+  const start = await createProject(t)
+  const a = await start({ queue: 'a' })
+  const b = await start({ queue: 'b', seeds: [a] })
+  await new Client(t, a).type('fetched').synced()
+  await new Client(t, b).synced()
+  a.command.child.kill('SIGKILL')
+  b.command.child.kill('SIGTERM')
+  await Promise.all([a.command.ended, b.command.ended])
+  t.equal((await new Client(t, await start({ queue: 'b' })).synced()).words, 'fetched')
+})
+
+t.test('a server still exits after a document has failed to load', async (t) => {
+  const start = await createProject(t)
+  const server = await start()
+  const { command } = server
+  // The store rejects an empty key.
+  const client = new Client(t, server, '')
+  await until(() => command.output.includes('[onLoadDocument]'))
+  client.close()
+  command.child.kill('SIGTERM')
+  t.equal(await command.ended, 0)
+})
+
+t.test('saving and loading resume after a database outage', { skip: noPostgres ?? false }, async (t) => {
+  const database = await postgres()
+  t.teardown(() => database.remove())
+  const start = await createProject(t)
+  const a = await start({ queue: database.url })
+  const anna = await new Client(t, a).synced()
+  await database.kill()
+  await anna.type('kept').synced()
+  anna.close()
+  const ben = new Client(t, a, 'other')
+  await until(() => a.command.output.split('retrying').length > 2)
+  await database.start()
+  await ben.synced()
+  a.command.child.kill('SIGTERM')
+  t.equal(await a.command.ended, 0)
+  t.equal((await new Client(t, await start({ queue: database.url })).synced()).words, 'kept')
 })
