@@ -18,13 +18,18 @@ import * as Y from 'yjs'
 const remote = 'remote'
 /** The open documents by name. Unlike Hocuspocus's own map, this includes the ones that are still loading. */
 const documents = new Map()
+/** The documents that may contain edits that the store lacks. */
+const unsaved = new WeakSet()
 let lastPublish
 let isStopping = false
+let isQueueClosed = false
 
 const server = new Server({
   async onLoadDocument({ documentName, document }) {
     // Register the document first, so that it receives the edits that are published while it catches up.
     documents.set(documentName, document)
+    unsaved.add(document)
+    document.on('update', () => unsaved.add(document))
     document.on('destroy', () => documents.delete(documentName))
     try {
       await peer.joined()
@@ -43,6 +48,8 @@ const server = new Server({
     lastPublish = channels.publish('yjs:update', { name: documentName, update }).catch(console.error)
   },
   async onStoreDocument({ documentName, document }) {
+    // During an outage, Hocuspocus 3 queues a save for every edit.
+    if (!unsaved.delete(document)) return
     // Merge instead of overwriting, because another server may have saved edits that this one doesn't have.
     const merge = (saved) => {
       apply(document, saved)
@@ -90,7 +97,7 @@ async function withRetries(operation) {
     try {
       return await operation()
     } catch (error) {
-      if (error.code !== 'ERR_QUEUE') throw error
+      if (error.code !== 'ERR_QUEUE' || isQueueClosed) throw error
       console.error(`retrying: ${error}`)
       await sleep(1_000)
     }
@@ -115,6 +122,7 @@ async function stop() {
   await server.destroy() // Waits until every document has been saved.
   await lastPublish
   await peer.stop({ grace: 5_000 })
+  isQueueClosed = true // Ends the retries of documents that are still loading.
   await queue.close()
 }
 

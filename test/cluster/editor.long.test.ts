@@ -6,7 +6,7 @@ import { GuideRunner, type RunningCommand } from '../fixtures/guide-runner.js'
 import { fileTimeoutMs } from '../fixtures/limits.js'
 import { freePorts } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
-import { noPostgres, postgres } from '../queue/fixtures/postgres.js'
+import { noPostgres, postgres, sql } from '../queue/fixtures/postgres.js'
 
 t.setTimeout(fileTimeoutMs)
 
@@ -245,4 +245,39 @@ t.test('saving and loading resume after a database outage', { skip: noPostgres ?
   a.command.child.kill('SIGTERM')
   t.equal(await a.command.ended, 0)
   t.equal((await new Client(t, await start({ queue: database.url })).synced()).words, 'kept')
+})
+
+t.test('a server exits if it is stopped while a document is loading', { skip: noPostgres ?? false }, async (t) => {
+  const database = await postgres()
+  t.teardown(() => database.remove())
+  const start = await createProject(t)
+  const server = await start({ queue: database.url })
+  const { command } = server
+  await database.kill()
+  const client = new Client(t, server)
+  await until(() => command.output.includes('retrying'))
+  command.child.kill('SIGTERM')
+  client.close()
+  t.equal(await command.ended, 0)
+})
+
+t.test('the edits made during a long outage are saved together', { skip: noPostgres ?? false }, async (t) => {
+  const database = await postgres()
+  t.teardown(() => database.remove())
+  const start = await createProject(t)
+  const { command, address } = await start({ queue: database.url })
+  const anna = await new Client(t, { command, address }).synced()
+  await database.kill()
+  anna.type('first')
+  await until(() => command.output.includes('retrying'))
+  // After 10 s of edits behind a blocked save, Hocuspocus 3 queues a save for every edit.
+  for (const end = Date.now() + 10_000; Date.now() < end;) await anna.type('word').synced()
+  for (let i = 0; i < 200; i++) await anna.type('word').synced()
+  await database.start()
+  command.child.kill('SIGTERM')
+  t.equal(await command.ended, 0)
+  // The crash reset these statistics.
+  const [stats] = await sql(database.url, 'SELECT sum(xact_commit)::int AS commits FROM pg_stat_database')
+  t.ok(stats!['commits'] < 100, `${stats!['commits']} transactions`)
+  t.equal((await new Client(t, await start({ queue: database.url })).synced()).text, anna.text)
 })
