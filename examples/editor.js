@@ -60,6 +60,11 @@ const server = new Server({
       console.error(`cannot save ${documentName}: ${error}`)
     })
   },
+  async beforeUnloadDocument({ documentName, document }) {
+    // After a slow save, Hocuspocus 3 can unload a stale copy or an unsaved document. Throwing cancels the unload, and
+    // an empty message isn't logged.
+    if (documents.get(documentName) !== document || unsaved.has(document)) throw new Error()
+  },
   async connected({ connection }) {
     if (isStopping) disconnect(connection)
   },

@@ -1,5 +1,7 @@
 /** Tests examples/editor.js with real Hocuspocus providers, and with each server in its own process. */
+import { setTimeout as sleep } from 'node:timers/promises'
 import { HocuspocusProvider, HocuspocusProviderWebsocket } from '@hocuspocus/provider'
+import pg from 'pg'
 import t, { type Test } from 'tap'
 import { WebSocket } from 'ws'
 import { GuideRunner, type RunningCommand } from '../fixtures/guide-runner.js'
@@ -9,6 +11,9 @@ import { until } from '../fixtures/until.js'
 import { noPostgres, postgres, sql } from '../queue/fixtures/postgres.js'
 
 t.setTimeout(fileTimeoutMs)
+
+/** How long Hocuspocus waits after an edit before it saves the document. */
+const saveDelayMs = 2_000
 
 interface Server {
   readonly address: string
@@ -280,4 +285,35 @@ t.test('the edits made during a long outage are saved together', { skip: noPostg
   const [stats] = await sql(database.url, 'SELECT sum(xact_commit)::int AS commits FROM pg_stat_database')
   t.ok(stats!['commits'] < 100, `${stats!['commits']} transactions`)
   t.equal((await new Client(t, await start({ queue: database.url })).synced()).text, anna.text)
+})
+
+t.test('a document that is reopened after a slow save stays open', { skip: noPostgres ?? false }, async (t) => {
+  const database = await postgres()
+  t.teardown(() => database.remove())
+  const start = await createProject(t)
+  const server = await start({ queue: database.url })
+  const anna = await new Client(t, server).synced()
+  const blocker = new pg.Client(database.url)
+  await blocker.connect()
+  const { rows } = await blocker.query(
+    `SELECT string_agg(relid::regclass::text, ',') AS tables FROM pg_stat_user_tables`,
+  )
+  await blocker.query(`BEGIN; LOCK ${rows[0].tables}`)
+  // One save is blocked and another waits for it. When that one starts, Hocuspocus 3 forgets the timer of the third.
+  for (const word of ['a', 'b']) {
+    await anna.type(word).synced()
+    await sleep(saveDelayMs + 300)
+  }
+  await anna.type('c').synced()
+  await blocker.end()
+  await sleep(400)
+  anna.close()
+  await sleep(200)
+  const reloaded = await new Client(t, server).synced()
+  await sleep(saveDelayMs)
+  const ben = await new Client(t, server).type('d').synced()
+  await reloaded.type('e').synced()
+  await until(() => [reloaded, ben].every(({ words }) => words === 'a b c d e'))
+  await stop(t, server)
+  t.equal((await new Client(t, await start({ queue: database.url })).synced()).words, 'a b c d e')
 })
