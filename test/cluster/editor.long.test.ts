@@ -40,6 +40,14 @@ async function createProject(t: Test): Promise<(options?: ServerOptions) => Prom
   }
 }
 
+/** Like `createProject`, but its servers share a new PostgreSQL database. */
+async function createProjectWithDatabase(t: Test) {
+  const database = await postgres()
+  t.teardown(() => database.remove())
+  const start = await createProject(t)
+  return { database, start: () => start({ queue: database.url }) }
+}
+
 /** A provider whose document is a list of words. */
 class Client {
   readonly closeCodes: number[] = []
@@ -235,10 +243,8 @@ t.test('a server still exits after a document has failed to load', async (t) => 
 })
 
 t.test('saving and loading resume after a database outage', { skip: noPostgres ?? false }, async (t) => {
-  const database = await postgres()
-  t.teardown(() => database.remove())
-  const start = await createProject(t)
-  const a = await start({ queue: database.url })
+  const { database, start } = await createProjectWithDatabase(t)
+  const a = await start()
   const anna = await new Client(t, a).synced()
   await database.kill()
   await anna.type('kept').synced()
@@ -249,14 +255,12 @@ t.test('saving and loading resume after a database outage', { skip: noPostgres ?
   await ben.synced()
   a.command.child.kill('SIGTERM')
   t.equal(await a.command.ended, 0)
-  t.equal((await new Client(t, await start({ queue: database.url })).synced()).words, 'kept')
+  t.equal((await new Client(t, await start()).synced()).words, 'kept')
 })
 
 t.test('a server exits if it is stopped while a document is loading', { skip: noPostgres ?? false }, async (t) => {
-  const database = await postgres()
-  t.teardown(() => database.remove())
-  const start = await createProject(t)
-  const server = await start({ queue: database.url })
+  const { database, start } = await createProjectWithDatabase(t)
+  const server = await start()
   const { command } = server
   await database.kill()
   const client = new Client(t, server)
@@ -267,10 +271,8 @@ t.test('a server exits if it is stopped while a document is loading', { skip: no
 })
 
 t.test('the edits made during a long outage are saved together', { skip: noPostgres ?? false }, async (t) => {
-  const database = await postgres()
-  t.teardown(() => database.remove())
-  const start = await createProject(t)
-  const { command, address } = await start({ queue: database.url })
+  const { database, start } = await createProjectWithDatabase(t)
+  const { command, address } = await start()
   const anna = await new Client(t, { command, address }).synced()
   await database.kill()
   anna.type('first')
@@ -284,14 +286,12 @@ t.test('the edits made during a long outage are saved together', { skip: noPostg
   // The crash reset these statistics.
   const [stats] = await sql(database.url, 'SELECT sum(xact_commit)::int AS commits FROM pg_stat_database')
   t.ok(stats!['commits'] < 100, `${stats!['commits']} transactions`)
-  t.equal((await new Client(t, await start({ queue: database.url })).synced()).text, anna.text)
+  t.equal((await new Client(t, await start()).synced()).text, anna.text)
 })
 
 t.test('a document that is reopened after a slow save stays open', { skip: noPostgres ?? false }, async (t) => {
-  const database = await postgres()
-  t.teardown(() => database.remove())
-  const start = await createProject(t)
-  const server = await start({ queue: database.url })
+  const { database, start } = await createProjectWithDatabase(t)
+  const server = await start()
   const anna = await new Client(t, server).synced()
   const blocker = new pg.Client(database.url)
   await blocker.connect()
@@ -315,5 +315,5 @@ t.test('a document that is reopened after a slow save stays open', { skip: noPos
   await reloaded.type('e').synced()
   await until(() => [reloaded, ben].every(({ words }) => words === 'a b c d e'))
   await stop(t, server)
-  t.equal((await new Client(t, await start({ queue: database.url })).synced()).words, 'a b c d e')
+  t.equal((await new Client(t, await start()).synced()).words, 'a b c d e')
 })
