@@ -6,9 +6,12 @@ import { openSync, writeSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { getHeapSpaceStatistics, getHeapStatistics, writeHeapSnapshot } from 'node:v8'
 import { Telepathine } from '../../lib/index.js'
+import { SharedRegistry } from '../../lib/maps/shared.js'
+import { getPeerPort } from '../../lib/peer/port.js'
 import { Dispatcher, openQueue, type CallError, type Queue } from '../../lib/work/index.js'
 import { maxAttempts, parseValueId, valueForId } from '../endurance/operations.js'
 import type { Call, Job, Observation, Operation, Outcome, TableContents, Write } from '../endurance/operations.js'
+import type { ProcessSettings } from '../endurance/settings.js'
 import { serve } from '../lib/serve.js'
 import { sleep } from '../lib/time.js'
 import { usedBytes } from '../lib/usage.js'
@@ -27,7 +30,7 @@ interface StartOptions {
    * directories.
    */
   runDir: string
-  directory: string | undefined
+  settings: ProcessSettings
 }
 
 let peer: Telepathine
@@ -113,11 +116,13 @@ function residentMemoryBreakdown(): Record<string, number> {
 
 const commands = {
   /** Joins the cluster, and reads `tables` immediately afterward. */
-  async start({ serial, port, seeds, runDir, directory }: StartOptions, tables: string[]): Promise<TableContents> {
+  async start({ serial, port, seeds, runDir, settings }: StartOptions, tables: string[]): Promise<TableContents> {
+    const { directory, ...options } = settings
     const journal = openSync(join(runDir, 'journal'), 'a')
     record = (observation) => void writeSync(journal, `${JSON.stringify([serial, observation])}\n`)
     queue = await openQueue(`file:${join(runDir, 'queue')}`)
     peer = new Telepathine(port, seeds, {
+      ...options,
       http: serial === 0 && { processMetrics: false },
       ...(directory !== undefined && { persistShared: join(runDir, directory) }),
     })
@@ -164,6 +169,15 @@ const commands = {
   },
 
   livePeers: (): string[] => peer.livePeers(),
+
+  /** Returns the number of shares in each non-empty counter among `tables`. */
+  sharesPerCounter(tables: string[]): number[] {
+    const { gossip } = (getPeerPort(peer).getInstance(SharedRegistry) as SharedRegistry).tables.peer
+    return tables
+      .map((table) => table.split(' '))
+      .map(([kind, name = '']) => (kind === 'counter' ? (gossip.tables.known('C', name)?.size ?? 0) : 0))
+      .filter((shares) => shares > 0)
+  },
 
   /** Counts the jobs that are left in the queue. */
   async jobsLeft(): Promise<{ unfinished: number; dead: number }> {

@@ -2,14 +2,9 @@
 import { join } from 'node:path'
 import { thresholds } from '../../lib/common/pure/thresholds.js'
 import { directoryBytes } from '../lib/directories.js'
+import { processSettings, type Directory } from './settings.js'
 
-/**
- * The `persistShared` directory of each of the five processes. A restarted process keeps its directory. Two processes
- * share one, and the last has none.
- */
-export const processDirectories = ['long-lived', 'reused', 'shared', 'shared', undefined] as const
-
-export type Directory = NonNullable<(typeof processDirectories)[number]>
+const processDirectories = processSettings.map(({ directory }) => directory)
 
 export const directories = [...new Set(processDirectories)].filter((name) => name !== undefined)
 

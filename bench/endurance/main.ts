@@ -17,17 +17,19 @@ import { endAll, spawnChild, type Child } from '../lib/child.js'
 import { directoryBytes, createTempDir } from '../lib/directories.js'
 import { freePorts } from '../lib/peers.js'
 import { log } from '../lib/report.js'
+import { summarize } from '../lib/sample.js'
 import { now, sleep } from '../lib/time.js'
-import { directories, maxDirectoryBytes, processDirectories, directorySizes, type Directory } from './directories.js'
+import { directories, maxDirectoryBytes, directorySizes } from './directories.js'
 import { runPeerChurn } from './guests.js'
 import { MessageModel, type Incarnation } from './messages.js'
 import type { Observation, Operation, TableContents } from './operations.js'
+import { processSettings, type ProcessSettings } from './settings.js'
 import { TableModel } from './tables.js'
 import { activeTables, allTables, generateCleanup, generateStep, retiredTables } from './workload.js'
 
 interface Member extends Incarnation {
   readonly port: number
-  readonly directory: Directory | undefined
+  readonly settings: ProcessSettings
   readonly child: Child<EnduranceCommands>
 }
 
@@ -76,7 +78,7 @@ function reportDifference(difference: string): void {
  */
 async function start(
   port: number | undefined,
-  directory: Directory | undefined,
+  settings: ProcessSettings,
   seeds: string[],
   settled: string[],
 ): Promise<Member> {
@@ -87,7 +89,7 @@ async function start(
     serial,
     name,
     port,
-    directory,
+    settings,
     child,
     startedAt: now(),
     joinedAt: Infinity,
@@ -95,7 +97,7 @@ async function start(
     latest: new Map(),
   }
   incarnations.push(member)
-  const view = await child.call('start', { serial, port, seeds, runDir, directory }, settled)
+  const view = await child.call('start', { serial, port, seeds, runDir, settings }, settled)
   member.joinedAt = now()
   for (const difference of tables.differences([view])) reportDifference(`on joining, ${difference}`)
   return member
@@ -121,6 +123,7 @@ async function execute(
 async function end(member: Member, operations: Operation[], isKill: boolean): Promise<void> {
   live = live.filter((each) => each !== member)
   count(isKill ? 'kills' : 'graceful stops')
+  if (!isKill && member.settings.counterHandoff) count('graceful stops with counterHandoff')
   log(`round ${round}: process ${member.serial} at ${member.name} ${isKill ? 'is killed' : 'stops'}`)
   if (isKill) {
     const executing = execute(member, operations, 'run', true).catch(() => undefined)
@@ -186,7 +189,7 @@ async function runRound(before: Member | undefined): Promise<Member | undefined>
     before &&
     start(
       randomChance(random, 0.5) ? before.port : undefined,
-      before.directory,
+      before.settings,
       [(live[random.below(4)] as Member).name],
       retired.slice(0, 500),
     )
@@ -218,12 +221,15 @@ async function runRound(before: Member | undefined): Promise<Member | undefined>
 /** Prints the first process's memory usage and how much state it holds. */
 async function reportMemory(minute: number): Promise<void> {
   const metrics = await (await fetch(`http://${longLivedMember.name}/metrics`)).text()
-  const held = metrics.matchAll(/^telepathine_((?:members|shared_entries|(?:shared|state|event)_bytes)\S*) (\d+)$/gm)
+  const held = metrics.matchAll(
+    /^telepathine_((?:members|shared_entries|(?:shared|state|event|compression_saved)_bytes)\S*) (\d+)$/gm,
+  )
   const stats = {
     ...(await longLivedMember.child.call('memory')),
     ...Object.fromEntries([...held].map(([, name = '', value]) => [name.replaceAll('"', ''), Number(value)])),
     'live maps': tables.countNonEmpty('map'),
     'live counters': tables.countNonEmpty('counter'),
+    'shares per counter': summarize(await longLivedMember.child.call('sharesPerCounter', allTables(round))),
     ...directorySizes(runDir),
   }
   console.log(JSON.stringify({ minute, round, processes: incarnations.length, ...stats }))
@@ -234,7 +240,9 @@ async function reportMemory(minute: number): Promise<void> {
  * proportional to the data.
  */
 async function checkDirectories(): Promise<void> {
-  await Promise.all(live.filter(({ directory }) => directory !== undefined).map(({ child }) => child.call('flush')))
+  await Promise.all(
+    live.filter(({ settings }) => settings.directory !== undefined).map(({ child }) => child.call('flush')),
+  )
   for (const { child } of live) child.signal('SIGKILL')
   await endAll(live.map(({ child }) => child))
   for (const directory of directories) {
@@ -253,10 +261,9 @@ async function checkDirectories(): Promise<void> {
   }
 }
 
-const longLivedMember = await start(undefined, processDirectories[0], [], [])
+const longLivedMember = await start(undefined, processSettings[0], [], [])
 live.push(longLivedMember)
-for (const directory of processDirectories.slice(1))
-  live.push(await start(undefined, directory, [longLivedMember.name], []))
+for (const settings of processSettings.slice(1)) live.push(await start(undefined, settings, [longLivedMember.name], []))
 log(`seed ${seed}, ${minutes} minutes, Node.js ${process.version}`)
 await reportMemory(0)
 const peerChurn = guests > 0 ? runPeerChurn(guests, minutes * 60_000) : undefined
