@@ -3,12 +3,13 @@
  * seconds (20 for Serf) and then measures for 15 seconds. Bytes are read from the loopback counters, in a private
  * network namespace if possible, so the systems have to run one after another.
  *
- * The `patient` scenario measures how much CPU time a longer heartbeat interval saves, and how much it delays failure
- * detection. The `aged` scenario requires `--minutes`: it lets this library and Serf idle side by side for that long,
- * and then measures their CPU time.
+ * The `together` scenario measures only CPU time, with this library, Serf and Moleculer running at the same time, so
+ * that they share the same conditions. The `aged` scenario does the same with this library and Serf, after they have
+ * been idle for `--minutes`. The `patient` scenario measures how much CPU time a longer heartbeat interval saves, and
+ * how much it delays failure detection.
  *
  * ```
- * node --import tsx bench/idle.ts [--rivals] [defaults patient]
+ * node --import tsx bench/idle.ts [--rivals] [defaults together patient]
  * node --import tsx bench/idle.ts --rivals aged --minutes 20
  * ```
  */
@@ -22,7 +23,7 @@ import { summarize } from './lib/sample.js'
 import { now, sleep } from './lib/time.js'
 import { readProcessUsage } from './lib/usage.js'
 
-const args = readArguments(['defaults', 'patient', 'aged'])
+const args = readArguments(['defaults', 'together', 'patient', 'aged'])
 const hasOwnNetwork = await enterNetworkNamespace()
 const count = args.quick ? 8 : 32
 /**
@@ -39,6 +40,7 @@ const slowHeartbeatIntervalMs = 1_500
  * such as NATS, its cost is divided among the processes.
  */
 type Metric = 'wire' | 'cpu' | 'memory'
+type System = keyof typeof failureClusters
 
 async function measure(pids: readonly number[], waitMs = warmUpDelayMs): Promise<Record<Metric, number[]>> {
   await sleep(waitMs)
@@ -60,7 +62,7 @@ async function measure(pids: readonly number[], waitMs = warmUpDelayMs): Promise
   return { wire: [bytes / 1_000 / seconds / count], cpu: share(cpu), memory: share(memory) }
 }
 
-async function measureSystem(system: keyof typeof failureClusters): Promise<RoundResults<Metric>> {
+async function measureSystem(system: System): Promise<RoundResults<Metric>> {
   const cluster = await failureClusters[system](count)
   // Serf doesn't use V8, so it only needs time to finish gossiping about the joins.
   return measure(cluster.pids, system === 'serf' ? warmUpDelayMs / 2 : warmUpDelayMs).finally(() => cluster.end())
@@ -83,21 +85,34 @@ async function measureSlowHeartbeats(): Promise<MetricResult[]> {
   ]
 }
 
-async function measureLongIdle(minutes: number): Promise<MetricResult> {
-  const aging = (system: 'ours' | 'serf') => async (): Promise<Contender<Metric>> => {
-    const cluster = await failureClusters[system](count)
-    const agedAt = now() + minutes * 60_000
-    return { measure: () => measure(cluster.pids, Math.max(0, agedAt - now())), processes: [cluster] }
+/** Starts a cluster of each system, waits for `waitMs`, and then measures all of them in the same windows. */
+async function measureCpuTogether(compared: readonly System[], waitMs: number): Promise<Omit<MetricResult, 'name'>> {
+  const pidsBySystem = new Map<System, readonly number[]>()
+  const windows: Map<System, RoundResults<Metric>>[] = []
+
+  async function measureWindow(delayMs: number): Promise<Map<System, RoundResults<Metric>>> {
+    const all = [...pidsBySystem].map(async ([system, pids]) => [system, await measure(pids, delayMs)] as const)
+    return new Map(await Promise.all(all))
   }
-  const columns = await runInterleaved(args, { ours: aging('ours'), serf: aging('serf') }, { rounds: 4 })
-  return { name: `CPU of each, after ${minutes} minutes`, unit: '% of a core', ...columns('cpu') }
+
+  const start = (system: System) => async (): Promise<Contender<Metric>> => {
+    const cluster = await failureClusters[system](count)
+    pidsBySystem.set(system, cluster.pids)
+    return {
+      // The first system to reach a round measures it for all of them.
+      measure: async (round) => (windows[round] ??= await measureWindow(round === 0 ? waitMs : 0)).get(system) ?? {},
+      processes: [cluster],
+    }
+  }
+  const starters = Object.fromEntries(compared.map((system) => [system, start(system)]))
+  const columns = await runInterleaved<'cpu'>(args, starters, { rounds: args.quick ? 1 : 4 })
+  return { unit: '% of a core', ...columns('cpu') }
 }
 
 const results: MetricResult[] = []
 if (args.runsPart('defaults')) {
-  const starters = (Object.keys(failureClusters) as (keyof typeof failureClusters)[]).map(
-    (system) => [system, withoutSetup(() => measureSystem(system))] as const,
-  )
+  const systems = Object.keys(failureClusters) as System[]
+  const starters = systems.map((system) => [system, withoutSetup(() => measureSystem(system))] as const)
   const columns = await runInterleaved<Metric>(args, Object.fromEntries(starters), { rounds: 1 })
   results.push(
     {
@@ -108,11 +123,18 @@ if (args.runsPart('defaults')) {
         'with headers and acknowledgements' +
         (hasOwnNetwork ? '' : '; an upper bound, as the whole machine is counted'),
     },
-    { id: 'cpu', name: 'CPU of each', unit: '% of a core', ...columns('cpu') },
+    { name: 'CPU of each', unit: '% of a core', ...columns('cpu') },
     { name: 'private memory of each process', unit: 'MB', ...columns('memory') },
   )
 }
+if (args.runsPart('together')) {
+  const figures = await measureCpuTogether(['ours', 'serf', 'moleculerTcp'], warmUpDelayMs)
+  results.push({ id: 'together', name: 'CPU of each, measured at the same time', ...figures })
+}
 if (args.runsPart('patient') && args.includesSystem('ours')) results.push(...(await measureSlowHeartbeats()))
-if (args.runsPart('aged') && args.minutes !== undefined) results.push(await measureLongIdle(args.minutes))
+if (args.runsPart('aged') && args.minutes !== undefined) {
+  const name = `CPU of each, after ${args.minutes} minutes`
+  results.push({ name, ...(await measureCpuTogether(['ours', 'serf'], args.minutes * 60_000)) })
+}
 report('idle', results, args)
 process.exit()

@@ -284,8 +284,9 @@ export const idleSerf: Note = {
   title: 'Idle CPU',
   setup:
     'All systems use their default intervals, and all threads are counted. The figures for telepathine and ' +
-    'Moleculer include Node.js itself, whereas Serf is a native agent that runs alongside your application. Each ' +
-    'system is measured in turn for 15 s, and the range is across processes. The peers have been idle for 40 s.',
+    'Moleculer include Node.js itself, whereas Serf is a native agent that runs alongside your application. All ' +
+    'three clusters run at the same time. They are measured together in four windows of 15 s, starting 40 s after ' +
+    'the last cluster has formed. The range is across processes and windows.',
   tradeOff:
     'Telepathine sends a heartbeat every 500 ms to detect frozen processes sooner, whereas Serf probes once per ' +
     'second. The rest of the gap is overhead.',

@@ -35,8 +35,8 @@ ${sections.join('\n\n')}
 
 All systems run as real processes. Unless noted, they communicate over loopback, and values are 100 bytes. Servers
 share the cores with their clients; on a separate machine they would add a network round trip instead. The systems are
-measured alternately, so that background load affects them equally. A result is a *tie* if the medians are within a
-factor of ${maxTieRatio} and one of them lies within the other's range.
+measured alternately or at the same time, so that background load affects them equally. A result is a *tie* if the
+medians are within a factor of ${maxTieRatio} and one of them lies within the other's range.
 
 Telepathine is bundled the same way as in the package, and nothing is encrypted. All libraries run on the Node.js
 version shown below, although Graphile Worker and Keyv specify version 22 or later.

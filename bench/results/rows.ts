@@ -80,8 +80,7 @@ export const rows: readonly Row[] = [
     label: 'Idle CPU per process (32 peers or Serf agents)',
     rival: 'serf',
     script: 'idle',
-    part: 'defaults',
-    figureId: 'cpu',
+    part: 'together',
     ...notes.idleSerf,
   },
   {
@@ -89,8 +88,7 @@ export const rows: readonly Row[] = [
     label: 'Idle CPU per process (32 Node.js processes)',
     rival: 'moleculerTcp',
     script: 'idle',
-    part: 'defaults',
-    figureId: 'cpu',
+    part: 'together',
     ...notes.idleMoleculer,
   },
   {
