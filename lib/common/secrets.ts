@@ -12,15 +12,28 @@ export const minSecretLength = { network: 16, token: 8 } as const
 const pemBlockPattern =
   /(-----BEGIN [A-Z\d ]{1,40}-----)[\w\s+/=\\:,%-]+?(?:-----END [A-Z\d ]{1,40}-----|(?![\w\s+/=\\:,%-]))/g
 /**
- * Matches the part of a URL after its scheme, up to whitespace or the next URL. It allows a single slash after the
- * scheme, because resolving a URL as a file path collapses the two.
+ * Matches the closing quote of a string in compact JSON, if another field or a URL follows. A quote alone doesn't end a
+ * secret, because passwords can contain quotes.
  */
-const urlPattern = /(?<=(\w{2,8}))(:\/\/(?!\/)|:\/(?=[^\s/:]+:))(\S+?)(?=:\/\/|\s|$)/g
+const jsonStringEndPattern = /"[}\]]*,[{[]*\\*"[^"]{0,64}?(?:":|:\/\/)/
+/** Matches the `://` after a scheme, or the `:/` that remains when a URL is resolved as a file path. */
+const schemeSeparatorPattern = /(?<=(\w{2,8}))(:\/\/(?!\/)|:\/(?=[^\s/:]+:))/
+/** Matches the part of a URL after its scheme, up to whitespace, the next URL or the end of a JSON string. */
+const urlPattern = new RegExp(
+  String.raw`${schemeSeparatorPattern.source}([^\s"]+?(?=://|${jsonStringEndPattern.source})|\S+?(?=://|\s|$))`,
+  'g',
+)
 /** Matches the names of secret fields. A plain `key` is excluded, because it usually refers to an entry's key. */
 const secretNamePattern = /token|secret|passw(?:or)?d|network|(?:api|access|network|private|secret)[_-]?key/
-const assignmentPattern = /(?:=|\\?": ?\[?(?=\\?"))(?:\\?["'])?/
+/** Matches the text between a field's name and its value, unless the value is already redacted. */
+const assignmentPattern = /(?:=|\\?": ?\[?(?=\\?"))(?!(?:\\?["'])?…)(?:\\?["'])?/
+/** Matches a field's value, up to whitespace or the end of a JSON string. */
+const fieldValuePattern = new RegExp(String.raw`[^\s"]*(?=${jsonStringEndPattern.source})|\S+`)
 /** Matches assignments such as `--token=…`, `DB_PASSWORD=…` and `"networkKey": "…"`. */
-const secretFieldPattern = new RegExp(`((?:${secretNamePattern.source})${assignmentPattern.source})[^\\s…]\\S*`, 'gi')
+const secretFieldPattern = new RegExp(
+  `((?:${secretNamePattern.source})${assignmentPattern.source})(${fieldValuePattern.source})`,
+  'gi',
+)
 /** Matches base64 that is long enough to be a key: 256 bits take 43 characters. */
 const base64RunPattern = /(?<![\w+/-])[\w+/-]{43,}={0,2}/g
 /** Matches changes of letter case that are common in random strings but rare in identifiers, even in camel case. */
@@ -55,7 +68,7 @@ export function redact(text: string): string {
       urlPattern,
       (_, scheme: string, slashes: string, rest: string) => slashes + redactAfterScheme(scheme, rest),
     )
-    .replace(secretFieldPattern, (field, name: string) => `${name}…${trailingPunctuation(field)}`)
+    .replace(secretFieldPattern, (_, name: string, value: string) => `${name}…${trailingPunctuation(value)}`)
     .replace(base64RunPattern, redactKeys)
 }
 

@@ -54,6 +54,41 @@ t.test('the text around a secret is preserved', async (t) => {
   t.equal(describeValue('postgres://me:two words@db/jobs'), '"postgres://…@db/jobs"')
 })
 
+t.test('the other fields of compact JSON are preserved, even if it is redacted twice', async (t) => {
+  const cases = [
+    [{ url: 'https://api.example/v1?page=1' }, { url: 'https://api.example/v1?…' }],
+    [{ url: 'https://api.example' }, { url: 'https://api.example' }],
+    [{ error: 'GET amqp://me:hunter2@broker' }, { error: 'GET amqp://…@broker' }],
+    [{ links: [{ href: 'https://a?b=c' }, { rel: 'up' }] }, { links: [{ href: 'https://a?…' }, { rel: 'up' }] }],
+    [{ urls: ['https://a?b=c', 'https://d?e=f'] }, { urls: ['https://a?…', 'https://d?…'] }],
+    [{ token: 'hunter2' }, { token: '…' }],
+    [{ token: '' }, { token: '…' }],
+    [{ args: '--password=hunter2' }, { args: '--password=…' }],
+  ]
+  const others = { 'HTTP status': 422, user: 'alice@example.com', reason: 'card declined' }
+  for (const [fields, redacted] of cases) {
+    for (const format of [JSON.stringify, (value: object) => JSON.stringify({ body: JSON.stringify(value) })]) {
+      const expected = format({ ...redacted, ...others })
+      t.equal(redact(format({ ...fields, ...others })), expected)
+      t.equal(redact(expected), expected)
+    }
+  }
+})
+
+t.test('a quote inside a secret does not end it', async (t) => {
+  for (const text of [
+    'amqp://me:hunter"hunter@broker',
+    'amqp://me:hunter","hunter@broker',
+    'https://api.example/?filter={"a":"b","c":"d"}&sig=hunter',
+    'password=hunter",hunter',
+    '--secret={"id":"hunter","key":"hunter"}',
+    '{"networkKey":["hunter","hunter"],"port":1}',
+  ]) {
+    t.notMatch(redact(text), 'hunter')
+    t.notMatch(redact(JSON.stringify({ text, port: 1 })), 'hunter')
+  }
+})
+
 t.test('credentials in an address are redacted, even without a scheme or with a comma', async (t) => {
   t.equal(describeValue('me:hunter2@db:5432/jobs'), '"…@db:5432/jobs"')
   for (const seeds of [
@@ -102,7 +137,9 @@ t.test('a long hex argument is abbreviated like a Git hash, but hashes elsewhere
 
 t.test('redacting takes linear time', async (t) => {
   // If redaction took quadratic time, each of these inputs would run for hours.
-  for (const part of ['a', 'aB', 'ab:/', 'ab:/c', 'ab://', '-----BEGIN A-----', 'token=', 'ab://c?d', ')', 'A1']) {
+  const inJson = ['ab://c","', 'token=a","b":', 'token=a"}', '\\']
+  const plain = ['a', 'aB', 'ab:/', 'ab:/c', 'ab://', '-----BEGIN A-----', 'token=', 'ab://c?d', ')', 'A1']
+  for (const part of [...plain, ...inJson]) {
     t.type(redact(`ab://c?d=e ${part.repeat(1e6 / part.length)}`), 'string')
   }
 })
