@@ -15,7 +15,7 @@ const pemBlockPattern =
  * Matches the closing quote of a string in compact JSON, if another field or a URL follows. A quote alone doesn't end a
  * secret, because passwords can contain quotes.
  */
-const jsonStringEndPattern = /"[}\]]*,[{[]*\\*"[^"]{0,64}?(?:":|:\/\/)/
+const jsonStringEndPattern = /"[\\"}\]]*,[{[]*\\*"[^"]{0,64}?(?:":|:\/\/)/
 /** Matches the `://` after a scheme, or the `:/` that remains when a URL is resolved as a file path. */
 const schemeSeparatorPattern = /(?<=(\w{2,8}))(:\/\/(?!\/)|:\/(?=[^\s/:]+:))/
 /** Matches the part of a URL after its scheme, up to whitespace, the next URL or the end of a JSON string. */
@@ -25,8 +25,11 @@ const urlPattern = new RegExp(
 )
 /** Matches the names of secret fields. A plain `key` is excluded, because it usually refers to an entry's key. */
 const secretNamePattern = /token|secret|passw(?:or)?d|network|(?:api|access|network|private|secret)[_-]?key/
-/** Matches the text between a field's name and its value, unless the value is already redacted. */
-const assignmentPattern = /(?:=|\\?": ?\[?(?=\\?"))(?!(?:\\?["'])?…)(?:\\?["'])?/
+/**
+ * Matches the text between a field's name and its value, unless the value is already redacted. Quotes are preceded by
+ * up to seven backslashes in JSON that is nested in other strings.
+ */
+const assignmentPattern = /(?:=|\\{0,7}": ?\[?(?=\\{0,7}"))(?!(?:\\{0,7}["'])?…)(?:\\{0,7}["'])?/
 /** Matches a field's value, up to whitespace or the end of a JSON string. */
 const fieldValuePattern = new RegExp(String.raw`[^\s"]*(?=${jsonStringEndPattern.source})|\S+`)
 /** Matches assignments such as `--token=…`, `DB_PASSWORD=…` and `"networkKey": "…"`. */

@@ -61,15 +61,24 @@ t.test('the other fields of compact JSON are preserved, even if it is redacted t
     [{ error: 'GET amqp://me:hunter2@broker' }, { error: 'GET amqp://…@broker' }],
     [{ links: [{ href: 'https://a?b=c' }, { rel: 'up' }] }, { links: [{ href: 'https://a?…' }, { rel: 'up' }] }],
     [{ urls: ['https://a?b=c', 'https://d?e=f'] }, { urls: ['https://a?…', 'https://d?…'] }],
+    [{ error: 'cannot fetch "https://a?b=c"' }, { error: 'cannot fetch "https://a?…"' }],
     [{ token: 'hunter2' }, { token: '…' }],
     [{ token: '' }, { token: '…' }],
     [{ args: '--password=hunter2' }, { args: '--password=…' }],
   ]
   const others = { 'HTTP status': 422, user: 'alice@example.com', reason: 'card declined' }
+  const flat = (fields: object): string => JSON.stringify({ ...fields, ...others })
+  const wrap = (body: string): string => flat({ body })
+  const formats = [
+    flat,
+    (fields: object) => wrap(JSON.stringify(fields)),
+    (fields: object) => wrap(flat(fields)),
+    (fields: object) => wrap(wrap(flat(fields))),
+  ]
   for (const [fields, redacted] of cases) {
-    for (const format of [JSON.stringify, (value: object) => JSON.stringify({ body: JSON.stringify(value) })]) {
-      const expected = format({ ...redacted, ...others })
-      t.equal(redact(format({ ...fields, ...others })), expected)
+    for (const format of formats) {
+      const expected = format(redacted)
+      t.equal(redact(format(fields)), expected)
       t.equal(redact(expected), expected)
     }
   }
@@ -137,7 +146,7 @@ t.test('a long hex argument is abbreviated like a Git hash, but hashes elsewhere
 
 t.test('redacting takes linear time', async (t) => {
   // If redaction took quadratic time, each of these inputs would run for hours.
-  const inJson = ['ab://c","', 'token=a","b":', 'token=a"}', '\\']
+  const inJson = ['ab://c","', 'token=a","b":', 'token=a"}', 'token="', 'ab://c"', '\\']
   const plain = ['a', 'aB', 'ab:/', 'ab:/c', 'ab://', '-----BEGIN A-----', 'token=', 'ab://c?d', ')', 'A1']
   for (const part of [...plain, ...inJson]) {
     t.type(redact(`ab://c?d=e ${part.repeat(1e6 / part.length)}`), 'string')
