@@ -13,9 +13,9 @@ const pemBlockPattern =
   /(-----BEGIN [A-Z\d ]{1,40}-----)[\w\s+/=\\:,%-]+?(?:-----END [A-Z\d ]{1,40}-----|(?![\w\s+/=\\:,%-]))/g
 /**
  * Matches the closing quote of a string in compact JSON, if another field or a URL follows. A quote alone doesn't end a
- * secret, because passwords can contain quotes.
+ * secret, because passwords can contain quotes. Nested JSON can end with escaped whitespace, such as `\n`.
  */
-const jsonStringEndPattern = /"[\\"}\]]*,[{[]*\\*"[^"]{0,64}?(?:":|:\/\/)/
+const jsonStringEndPattern = /"[\\"}\]nrt]*,[{[]*\\*"[^"]{0,64}?(?:":|:\/\/)/
 /** Matches the `://` after a scheme, or the `:/` that remains when a URL is resolved as a file path. */
 const schemeSeparatorPattern = /(?<=(\w{2,8}))(:\/\/(?!\/)|:\/(?=[^\s/:]+:))/
 /** Matches the part of a URL after its scheme, up to whitespace, the next URL or the end of a JSON string. */

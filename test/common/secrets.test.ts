@@ -72,6 +72,7 @@ t.test('the other fields of compact JSON are preserved, even if it is redacted t
   const formats = [
     flat,
     (fields: object) => wrap(JSON.stringify(fields)),
+    (fields: object) => wrap(`${JSON.stringify(fields)}\r\n`),
     (fields: object) => wrap(flat(fields)),
     (fields: object) => wrap(wrap(flat(fields))),
   ]
@@ -82,6 +83,8 @@ t.test('the other fields of compact JSON are preserved, even if it is redacted t
       t.equal(redact(expected), expected)
     }
   }
+  const indented = (token: string): string => wrap(JSON.stringify({ token }, null, 2))
+  t.equal(redact(indented('hunter2')), indented('…'))
 })
 
 t.test('a quote inside a secret does not end it', async (t) => {
