@@ -143,7 +143,11 @@ export class JoinModel implements SubModel {
     const isWatched = others.every((other) => other.lastStopAt < startedAt && (other.isRunning || other.end !== 'stop'))
     if (!isWatched || !truth.hasExactTiming || truth.now - startedAt >= seedTimeoutMs)
       return this.#check.excuse('donorKnows')
-    const isKnown = donors.some(({ discoveredAt }) => (discoveredAt.get(process.name) ?? -Infinity) >= startedAt)
+    // Incarnations are start times in milliseconds, so a donor sees no restart if a simulated process is replaced
+    // within a millisecond of its start.
+    const twin = truth.processes.find((other) => other.name === process.name && other.startedAt > startedAt - 1)
+    const since = (twin ?? process).startedAt
+    const isKnown = donors.some(({ discoveredAt }) => (discoveredAt.get(process.name) ?? -Infinity) >= since)
     // Skip the check if the donors died before they discovered the joining peer, because its copy of the data is still
     // complete.
     const met = donors.filter(({ name }) => process.discoveredAt.has(name))
