@@ -16,9 +16,10 @@ const [logs = '', release = '', pattern = ''] = process.argv.slice(2)
  */
 const faultMs = 45_000
 /**
- * Once a peer has run for this long, it stays ready if a single seed rejects it, even if it is the only cluster member.
+ * How long after a deploy a lone peer stays ready if a single seed rejects it. The startup probe shows that the seed's
+ * name resolves, the peer looks it up within 5 s, and it must then run for 30 s without a rejection.
  */
-const establishedMs = 30_000
+const establishedMs = 35_000
 const wrongKey = 'not-the-key-of-this-cluster'
 
 await prepareSandbox(logs)
@@ -49,7 +50,7 @@ scenario(
   { namespace: 'outvoted', manifest: manifests.single },
   async (t, app) => {
     const healthy = app.running[0]!
-    await until(() => healthy.ageMs > establishedMs)
+    await sleep(establishedMs)
     await app.setSecret(wrongKey)
     await app.kubectl('scale deployment/my-app --replicas=3')
     await until(() => !healthy.isReady)
@@ -69,7 +70,7 @@ for (const [namespace, who, manifest] of [
 ] as const) {
   scenario(`rolling back a wrong network key does not affect ${who}`, { namespace, manifest }, async (t, app) => {
     const healthy = app.running
-    await until(() => healthy.every(({ ageMs }) => ageMs > establishedMs))
+    await sleep(establishedMs)
     await app.kubectl(`set env deployment/my-app NETWORK_KEY=${wrongKey}`)
     await until(() => app.running.length > healthy.length)
     const misconfigured = app.running.at(-1)!
