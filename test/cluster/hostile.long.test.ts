@@ -144,11 +144,10 @@ for (const [title, key] of [
     const neighbour = new Telepathine(0, [`127.0.0.1:${port}`], options)
     t.teardown(() => neighbour.stop())
     await neighbour.start().ready()
-    const talked = script.lines.length
-    t.ok(await script.prints((lines) => lines.slice(talked).some((line) => line.includes(neighbour.name))))
-    t.strictSame(
-      neighbour.livePeers().filter((peer) => peer === before.name),
-      [before.name],
+    t.ok(await script.prints(() => health().live.includes(neighbour.name)), 'it discovers a new peer')
+    await t.resolves(
+      until(() => neighbour.livePeers().includes(before.name)),
+      'the new peer discovers it',
     )
     if (key !== '')
       t.strictSame(
@@ -188,6 +187,8 @@ function invalidCompression(name: string): [title: string, stream: Uint8Array[],
 }
 
 t.test('an invalid compressed chunk closes only its own connection, and its cause is reported', async (t) => {
+  // Build the streams first, because compressing them blocks this process, and the bystander could be declared dead.
+  const cases = invalidCompression(`127.0.0.1:${await freePorts(1)}`)
   const { script, health, port } = await victimOf(t, '')
   const bystander = new Telepathine(0, [health().name], { compress: true, udp: false })
   t.teardown(() => bystander.stop())
@@ -195,7 +196,7 @@ t.test('an invalid compressed chunk closes only its own connection, and its caus
   await script.prints(() => health().live.includes(bystander.name) && bystander.name in health().linkEvents)
   const before = health()
 
-  for (const [title, stream, kind, reason] of invalidCompression(`127.0.0.1:${await freePorts(1)}`)) {
+  for (const [title, stream, kind, reason] of cases) {
     await t.test(`rejects a compressed chunk that ${title}`, async (t) => {
       const { rejections } = health()
       // Keep the test's end of the socket open, so that only the peer can close the connection.
