@@ -1,5 +1,5 @@
 /** The release that the current source is compared with. */
-export const baselineVersion = '1.8.0'
+export const baselineVersion = '1.9.0'
 
 /**
  * For each workload and metric, the maximum allowed ratio of the current cost to the baseline release's. Lower a ratio
@@ -21,7 +21,7 @@ export const maxCostRatios: Readonly<Record<string, Readonly<Record<string, numb
   job: { trips: 1, statements: 1.02 },
   delivery: { trips: 1, statements: 1.02 },
   backlog: { trips: 1.02 },
-  polling: { trips: 0.05 },
+  polling: { trips: 1.02 },
   session: { reading: 1, writing: 1 },
   set: { instructions: 1.05 },
   spreading: { datagrams: 1.02, bytes: 1.05 },
