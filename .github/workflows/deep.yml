@@ -38,7 +38,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with:
-          # The tests build earlier releases from the history.
+          # The tests build the previous release, and the writers of old stored data, from the history.
           fetch-depth: 0
       - uses: mamba-org/setup-micromamba@v2
         with:
