@@ -49,7 +49,7 @@ t.test('skipping an event without reporting it as missed is a violation', async 
   t.strictSame(c.found, ['missed events are reported'])
 })
 
-t.test('an expired event must be reported as missed, except on old releases or if its sender died', async (t) => {
+t.test('an expired event must be reported as missed, unless its sender died', async (t) => {
   const found = (change: (c: CheckHarness) => void): string[] => {
     const c = harness()
     c.said('e', '1', 1_000)
@@ -62,10 +62,6 @@ t.test('an expired event must be reported as missed, except on old releases or i
   t.strictSame(
     found(() => {}),
     ['missed events are reported'],
-  )
-  t.strictSame(
-    found((c) => Object.assign(c.observer, { isPastRelease: true })),
-    [],
   )
   t.strictSame(
     found((c) => c.checker.onEnd(c.owner, 'crashed')),

@@ -23,8 +23,8 @@ t.test('peers that receive the bootstrap message form a working cluster', async 
     'each peer knows all others',
   )
   t.ok(
-    peers.every((peer) => peer.gossip.view.allUnderstand('newcomers')),
-    'each peer knows the capabilities of all others',
+    peers.every((peer) => peer.live().every((other) => peer.view(other)?.maxVersion === 2)),
+    'each peer has the opening of every other log: the metadata and the capabilities',
   )
   world.run(3_000)
   peers[3]?.set('key', Uint8Array.of(7))
