@@ -1,4 +1,4 @@
-/** The workloads only use the public API, so that they can run against any release. */
+/** The workloads only use the public API, so that they can run against the baseline release too. */
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import type { Telepathine } from '../../lib/index.js'

@@ -6,7 +6,7 @@ import { benchDir } from './directories.js'
 
 const repoRoot = join(benchDir, '..')
 
-/** Returns the package directory of an earlier release, building it on first use. */
+/** Returns the package directory of a release, building it on first use. */
 export function releaseDir(version: string): string {
   const command = ['--import', 'tsx', 'test/fixtures/release.ts', version]
   return execFileSync(process.execPath, command, { cwd: repoRoot, encoding: 'utf8' }).trim()

@@ -9,7 +9,7 @@ import { countMachines, runningAfter, settle } from './rewrite.js'
 const maxPeers = 5
 
 interface HandoffOptions {
-  readonly releases: number
+  readonly isMixed: boolean
   readonly hasNetworkFaults: boolean
 }
 
@@ -128,11 +128,10 @@ export class CounterHandoffGenerator {
   }
 
   #createStartStep({ machine: seed, seeds, profile, listens }: StartStep, machine = this.#machines++): StartStep {
-    const { releases } = this.#options
     const step: StartStep = { op: 'start', machine, seeds: seeds === 'name' ? seeds : [seed], profile, listens }
-    // Always draw this random number, so that a random seed produces the same steps with and without earlier releases.
-    const release = this.#random.below(4 * Math.max(1, releases))
-    return release < releases ? { ...step, release } : step
+    // Always draw this random number, so that a random seed produces the same steps in a mixed cluster.
+    const otherRelease = this.#random.below(4) === 0 && this.#options.isMixed
+    return otherRelease ? { ...step, otherRelease } : step
   }
 
   #getRunningPeers(): StartStep[] {

@@ -1,6 +1,6 @@
 import type { Bandwidth } from '../../simulation/world/bandwidth.js'
 import type { CallFactData } from './calls/facts.js'
-import type { Feature, Limits, NetworkStep, KeyScope } from './plan.js'
+import type { Limits, NetworkStep, KeyScope } from './plan.js'
 import type { WriterIdEvent } from './writer-ids.js'
 
 /**
@@ -18,29 +18,8 @@ export type FactOf<Kind extends Fact['is']> = Extract<Fact, { readonly is: Kind 
 
 export type FactData = OperatorFact | MembershipFact | DataFact | CallFactData | WriterIdEvent
 
-/** Describes what a process's release supports. */
-export interface ReleaseCapabilities {
-  /** The features in the plan that this release supports. */
-  readonly features: readonly Feature[]
-  /**
-   * Whether this is 1.0.0, which has no `joined()` or `newcomers` option, and emits no `delete` when it forgets a peer.
-   */
-  readonly isFirstRelease: boolean
-  /** Whether this is 1.0.0 or 1.1.0, which keep shared data in logs, and whose `stop()` doesn't wait for receipts. */
-  readonly isEarlyRelease: boolean
-  /** Whether this is 1.6.0 or earlier, which sends duplicate transfers on low-bandwidth links. */
-  readonly lacksPulls: boolean
-  /** Whether this is any earlier release, as opposed to the current sources. */
-  readonly isReleased: boolean
-}
-
 type OperatorFact =
-  | (ReleaseCapabilities & {
-      readonly is: 'launched'
-      readonly name: string
-      readonly limits: Limits
-      readonly listens: boolean
-    })
+  | { readonly is: 'launched'; readonly name: string; readonly limits: Limits; readonly listens: boolean }
   /**
    * The peer was started. `seeds` lists the addresses that its seeds currently resolve to, `looksUp` is true if its
    * seed is a hostname, and `wasSilent` is true if its host was down until now.
@@ -85,12 +64,12 @@ type OperatorFact =
   | { readonly is: 'broke'; readonly how: 'crash' | 'hang'; readonly message: string }
 
 type MembershipFact =
-  /** `joined()` resolved. `isFounder` is undefined for releases that don't have it. */
+  /** `joined()` resolved. */
   | {
       readonly is: 'joined'
       readonly view: PeerSnapshot
       readonly isComplete: boolean
-      readonly isFounder: boolean | undefined
+      readonly isFounder: boolean
     }
   | { readonly is: 'stopping' | 'stopped' | 'viewed' | 'inspected' | 'polled'; readonly view: PeerSnapshot }
   /** The peer emitted `start`. */

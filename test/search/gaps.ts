@@ -14,15 +14,15 @@ const entryOverheadBytes = 150
 export class MissedDataStepGenerator {
   readonly #basePlan: Plan
   readonly #random: Random
-  readonly #releases: number
+  readonly #isMixed: boolean
   readonly #slowness: number
   readonly #steps: Step[] = []
   #machineCount: number
 
-  constructor(before: Plan, releases: number, random: Random) {
+  constructor(before: Plan, isMixed: boolean, random: Random) {
     this.#basePlan = before
     this.#random = random
-    this.#releases = releases
+    this.#isMixed = isMixed
     this.#slowness = timingPresets[before.world.pace].slowness
     this.#machineCount = countMachines(before.steps)
   }
@@ -100,9 +100,9 @@ export class MissedDataStepGenerator {
 
   #createStartStep({ machine: seed, seeds, profile, listens }: StartStep, machine = this.#machineCount++): StartStep {
     const step: StartStep = { op: 'start', machine, seeds: seeds === 'name' ? seeds : [seed], profile, listens }
-    // Always draw this random number, so that a random seed produces the same steps with and without earlier releases.
-    const release = this.#random.below(2 * Math.max(1, this.#releases))
-    return release < this.#releases ? { ...step, release } : step
+    // Always draw this random number, so that a random seed produces the same steps in a mixed cluster.
+    const otherRelease = this.#random.below(2) === 0 && this.#isMixed
+    return otherRelease ? { ...step, otherRelease } : step
   }
 
   #getRunningPeers(): StartStep[] {

@@ -1,15 +1,12 @@
 import t from 'tap'
 import { thresholds } from '../../lib/common/pure/thresholds.js'
 import { generatePlan } from './generate-plan.js'
-import { features, type Plan, type Step } from './plan.js'
+import { features } from './plan.js'
 import { commandsIn } from './rewrite.js'
-import { applyBugSwitches, getBugSwitchNames } from './switches.js'
+import { applyBugSwitches } from './switches.js'
 import { loweredPersistenceThresholds } from './thresholds.js'
 
-const plans = Array.from(
-  { length: 300 },
-  (_, seed) => applyBugSwitches(generatePlan(seed), getBugSwitchNames(false)).plan,
-)
+const plans = Array.from({ length: 300 }, (_, seed) => applyBugSwitches(generatePlan(seed)).plan)
 const sorted = (items: Iterable<string>) => [...new Set(items)].sort()
 
 t.test('a random seed always generates the same plan, which survives a JSON round trip', async (t) => {
@@ -94,21 +91,16 @@ t.test('during a 60-day wait, at most two configured seeds are unreachable, even
   t.ok(runs.filter(({ hasEnded }) => hasEnded).length >= 10)
 })
 
-t.test('in a mixed cluster, long-lasting network faults are applied only to current peers', async (t) => {
-  const start = { op: 'start', seeds: 'name', profile: 0, listens: true } as const
-  const starts: Step[] = [
-    { ...start, machine: 0, release: 0 },
-    { ...start, machine: 1 },
-  ]
-  const switched = (step: Step): Plan['steps'] =>
-    applyBugSwitches(
-      { world: generatePlan(1).world, steps: [...starts, step] },
-      getBugSwitchNames(true, false),
-    ).plan.steps.slice(2)
-  t.strictSame(switched({ op: 'deafen', machine: 1 }), [{ op: 'deafen', machine: 1 }])
-  t.match(switched({ op: 'deafen', machine: 0 }), [{ op: 'link', from: 1, to: 0 }])
-  t.strictSame(switched({ op: 'narrow', mtu: 1_280 }), [{ op: 'narrow', mtu: 1_280, spared: [0] }])
-  t.match(switched({ op: 'visit', first: 2, count: 200, seed: 0 }), [{ op: 'visit' }])
+t.test('a mixed cluster gets the same plan, except that some of its processes run the other release', async (t) => {
+  const mixed = Array.from({ length: 20 }, (_, seed) => generatePlan(seed, 'usual', true))
+  const withoutRelease = (key: string, value: unknown): unknown => (key === 'otherRelease' ? undefined : value)
+  t.strictSame(
+    JSON.parse(JSON.stringify(mixed, withoutRelease)),
+    mixed.map((_, seed) => generatePlan(seed, 'usual')),
+  )
+  const starts = mixed.flatMap(({ steps }) => steps.filter((step) => step.op === 'start'))
+  const share = starts.filter(({ otherRelease }) => otherRelease).length / starts.length
+  t.ok(share > 0.3 && share < 0.7, `${share} of the processes`)
 })
 
 t.test('low-bandwidth plans test both overloads and healed partitions with keys, maps and events', async (t) => {

@@ -34,12 +34,12 @@ export function runSizeForSeed(seed: number): RunSize {
       : 'usual'
 }
 
-/** @param releases the number of earlier releases that run alongside the current one */
-export function generatePlan(seed: number, size = runSizeForSeed(seed), releases = 0): Plan {
+/** @param isMixed whether some of the processes run another release */
+export function generatePlan(seed: number, size = runSizeForSeed(seed), isMixed = false): Plan {
   const random = seededRandom(seed)
   const world = generateWorld(seed, size, random.fork('world'))
   const peers = pickPeerCount(size, random.fork('peers'))
-  const script = new StepGenerator({ world, size, peers, releases }, random.fork('steps'))
+  const script = new StepGenerator({ world, size, peers, isMixed }, random.fork('steps'))
   const steps = script.generate()
   const lasting = seededRandom(seed).fork('lasting')
   if (size === 'usual' && randomChance(lasting, sustainedFaultChance))
@@ -53,7 +53,7 @@ export function generatePlan(seed: number, size = runSizeForSeed(seed), releases
   const gaps = seededRandom(seed).fork('gaps')
   const gapRounds =
     size === 'usual' && randomChance(gaps, missedDataStepsChance)
-      ? new MissedDataStepGenerator({ world, steps }, releases, gaps).generate()
+      ? new MissedDataStepGenerator({ world, steps }, isMixed, gaps).generate()
       : []
   steps.push(...gapRounds)
   // Two kinds of step must finish within a time limit: catching up on low-bandwidth links, and joining while keys are
@@ -62,19 +62,19 @@ export function generatePlan(seed: number, size = runSizeForSeed(seed), releases
   const maxPeers = Math.max(2 * peers + 4, peakProcessCount(steps))
   const profiles = world.profiles.map(limitPeers(maxPeers, random))
   const plan = { world: { ...(hasTimeLimit ? withDefaultUpdateMarks(world) : world), profiles }, steps }
-  return withCounterHandoff(plan, size, releases, seededRandom(seed).fork('counter handoff'))
+  return withCounterHandoff(plan, size, isMixed, seededRandom(seed).fork('counter handoff'))
 }
 
 /**
  * Enables `counterHandoff` for a random fraction of the processes, from none to all of them. Unless the fraction is 0,
  * this also adds steps that exercise the option, if the plan uses counters and is small enough.
  */
-function withCounterHandoff(plan: Plan, size: RunSize, releases: number, random: Random): Plan {
+function withCounterHandoff(plan: Plan, size: RunSize, isMixed: boolean, random: Random): Plan {
   const share = pick(random, [0, 0.6, 1, 1]) as number
   if (share === 0) return plan
   const rounds = new CounterHandoffGenerator(
     plan,
-    { releases, hasNetworkFaults: size !== 'real' },
+    { isMixed, hasNetworkFaults: size !== 'real' },
     random.fork('rounds'),
   )
   const steps = [...plan.steps, ...(size === 'usual' || size === 'real' ? rounds.generate() : [])]
@@ -121,6 +121,9 @@ function generateWorld(seed: number, size: RunSize, random: Random): World {
   const share = size === 'huge' ? 0 : oneOf(0, 0.3, 0.7, 1)
   for (const [name, values] of Object.entries(loweredThresholds)) {
     if (randomChance(random, share)) thresholds[name as Threshold] = oneOf(...values)
+    // This unused draw keeps the plans that tests and planted bugs select by their random seed. The next threshold to be
+    // added can take its place in the list.
+    if (name === 'maxFingerprints' && randomChance(random, share)) random.below(3)
   }
   return {
     seed,

@@ -3,7 +3,7 @@ import { commands, type BugSwitch } from './rewrite.js'
 /**
  * Unfixed bugs and documented design limits that the search has found. Each has a workaround (a switch) that either
  * removes its trigger from all plans or disables the rule that it violates, so that the search can look for other bugs.
- * Each also has a plan in `test/search/kept` that reproduces it. When you fix one, move its entry to `fixed-bugs.ts`.
+ * Each also has a plan in `test/search/kept` that reproduces it. When you fix one, delete its entry and keep the plan.
  */
 export const knownIssues: Readonly<Record<string, BugSwitch>> = {
   /**

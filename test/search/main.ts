@@ -5,6 +5,7 @@
 import { writeFile } from 'node:fs/promises'
 import { inspect } from 'node:util'
 import { Command, InvalidArgumentError, Option } from 'commander'
+import { errorReason } from '../../lib/common/thrown.js'
 import { loadRelease } from '../../simulation/release.js'
 import { generatePlan, runSizeForSeed, withSignedLogs } from './generate-plan.js'
 import { generatePlan as drawDurable } from './durable/generate-plan.js'
@@ -14,6 +15,7 @@ import { generatePlan as drawEntities } from './entities/generate-plan.js'
 import { rules as entityRules } from './entities/rules.js'
 import { run as runEntities } from './entities/run.js'
 import type { Fact } from './facts.js'
+import { knownIssues } from './known-issues.js'
 import { rules } from './model/rules.js'
 import { generatePlan as drawPersistence } from './persistence/generate-plan.js'
 import { rules as persistenceRules } from './persistence/rules.js'
@@ -22,15 +24,7 @@ import type { Plan } from './plan.js'
 import { formatPlan, readPlan } from './plan-file.js'
 import { run } from './run.js'
 import { shrink, withFewerSteps } from './shrink.js'
-import {
-  applyBugSwitches,
-  hasBugsUpTo1_8,
-  hasBugsUpTo1_5,
-  hasBugsUpTo1_7,
-  isEarlyRelease,
-  hasBugsUpTo1_2,
-  getBugSwitchNames,
-} from './switches.js'
+import { applyBugSwitches } from './switches.js'
 import { Tally } from './tally.js'
 
 interface SearchOptions {
@@ -38,7 +32,7 @@ interface SearchOptions {
   readonly count?: number
   readonly seconds?: number
   readonly plan?: string
-  readonly beside: string[]
+  readonly beside?: string
   readonly real?: boolean
   readonly signed?: boolean
   readonly durable?: boolean
@@ -55,7 +49,7 @@ const command = new Command('npm run search --')
   .option('--count <n>', 'number of seeds (default: 1, or as many as fit into --seconds)', parseWholeNumber)
   .option('--seconds <n>', 'begin no further seed after this time', parseWholeNumber)
   .option('--plan <file>', 'run a kept plan instead of a seed')
-  .option('--beside <folder>', 'built package of an earlier release; can be repeated', collect, [])
+  .option('--beside <folder>', 'run about half of the peers on the release whose built package is in this directory')
   .option('--real', 'run each peer as a process with real sockets')
   .addOption(
     new Option('--signed', 'give the peers certificates, so that they sign their logs').conflicts([
@@ -78,19 +72,11 @@ const command = new Command('npm run search --')
   .option('--trace', 'print all that the programs do and see')
 const options = command.parse().opts<SearchOptions>()
 const isReal = options.real === true
-if (isReal && options.beside.length > 0) command.error('error: --real runs these sources only; leave out --beside')
-const releases = await Promise.all(options.beside.map(loadRelease))
-const applicableSwitches = getBugSwitchNames(
-  releases.some(hasBugsUpTo1_5),
-  releases.some(hasBugsUpTo1_2),
-  releases.some(isEarlyRelease),
-  releases.some(hasBugsUpTo1_7),
-  releases.some(hasBugsUpTo1_8),
-)
-const activeSwitches = applicableSwitches.filter((name) => !options.allow.includes(name))
+if (isReal && options.beside !== undefined) command.error('error: --real runs these sources only; leave out --beside')
+const beside = options.beside === undefined ? undefined : await loadRelease(options.beside).catch(exitWithError)
 
 const searchModeName = (['durable', 'entities', 'persistence'] as const).find((name) => options[name] === true)
-if (searchModeName !== undefined && (isReal || options.beside.length > 0)) {
+if (searchModeName !== undefined && (isReal || beside !== undefined)) {
   command.error(`error: --${searchModeName} runs these sources on virtual time; leave out --real and --beside`)
 }
 
@@ -122,13 +108,13 @@ if (searchModeName === 'durable') {
 } else {
   await search<Plan>({
     rules,
-    generatePlan: (seed) => generatePlan(seed, isReal ? 'real' : runSizeForSeed(seed), releases.length),
+    generatePlan: (seed) => generatePlan(seed, isReal ? 'real' : runSizeForSeed(seed), beside !== undefined),
     run: (plan, isTraced) => {
       const { plan: allowed, unchecked } = applyBugSwitches(
         options.signed === true ? withSignedLogs(plan) : plan,
-        activeSwitches,
+        options.allow,
       )
-      return run(allowed, { releases, isReal, unchecked, trace: isTraced ? printFact : undefined })
+      return run(allowed, { beside, isReal, unchecked, trace: isTraced ? printFact : undefined })
     },
     shrink,
   })
@@ -193,6 +179,10 @@ async function shrinkAndSave<P extends AnyPlan>(
   console.log(`  shrunk to ${smallest.steps.length} steps in ${file}: ${(await firstFinding(smallest))?.message}`)
 }
 
+function exitWithError(error: unknown): never {
+  return command.error(`error: ${errorReason(error)}`)
+}
+
 function exitWithPlanError(error: unknown): never {
   return command.error(
     `error: --plan must name a file that --shrink has written, got ${options.plan}: ${String(error)}`,
@@ -200,17 +190,14 @@ function exitWithPlanError(error: unknown): never {
 }
 
 function formatReplayCommand(seed: number): string {
-  const allowed = getBugSwitchNames(true).every((name) => options.allow.includes(name))
-    ? 'all'
-    : options.allow.join(',')
   return [
     'npm run search --',
     options.plan === undefined ? `--seed ${seed}` : `--plan ${options.plan}`,
-    ...options.beside.map((dir) => `--beside ${dir}`),
+    ...(options.beside === undefined ? [] : [`--beside ${options.beside}`]),
     ...(isReal ? ['--real'] : []),
     ...(options.signed === true ? ['--signed'] : []),
     ...(searchModeName === undefined ? [] : [`--${searchModeName}`]),
-    ...(options.allow.length > 0 ? [`--allow ${allowed}`] : []),
+    ...(options.allow.length > 0 ? [`--allow ${options.allow.join(',')}`] : []),
   ].join(' ')
 }
 
@@ -219,17 +206,13 @@ function printFact({ at, by, is, ...rest }: Fact): void {
   if (is !== 'summed' && is !== 'crossed') console.log(`${at.toFixed(1).padStart(12)} ${by} ${is} ${details}`)
 }
 
-function collect(text: string, before: string[]): string[] {
-  return [...before, text]
-}
-
 function parseWholeNumber(text: string): number {
   if (/^\d{1,15}$/.test(text)) return Number(text)
   throw new InvalidArgumentError('It must be an integer from 0.')
 }
 
 function parseSwitchNames(text: string): string[] {
-  const known = getBugSwitchNames(true)
+  const known = Object.keys(knownIssues)
   const names = text === 'all' ? known : text.split(',')
   if (names.every((name) => known.includes(name))) return names
   throw new InvalidArgumentError(`It must be "all", or a list of ${known.join(', ')}.`)

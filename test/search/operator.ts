@@ -1,4 +1,4 @@
-import type { ReleaseCapabilities, Fact, FactData } from './facts.js'
+import type { Fact, FactData } from './facts.js'
 import {
   convergenceTimeoutMs,
   defaultLimits,
@@ -31,7 +31,6 @@ interface ManagedProcess {
   readonly number: number
   readonly machine: number
   readonly seeds: StartStep['seeds']
-  readonly makesCalls: boolean
   phase: 'joining' | 'joined' | 'stopping' | 'stopped'
   stalledUntil: number
   /** Whether the process has yet to respond to the last command from `#sendToAllAndWait`. */
@@ -43,7 +42,6 @@ export class SearchOperator {
   readonly #stage: Stage
   readonly #world: World
   readonly #record: (fact: Fact) => void
-  readonly #getCapabilities: (release: number | undefined) => ReleaseCapabilities
   readonly #isCatchingUp: () => boolean
   readonly #slowness: number
   /** The current process on each machine. */
@@ -56,16 +54,9 @@ export class SearchOperator {
   #cloggedUntil = 0
   #checksum = 0
 
-  constructor(
-    stage: Stage,
-    world: World,
-    getCapabilities: (release: number | undefined) => ReleaseCapabilities,
-    record: (fact: Fact) => void,
-    isCatchingUp: () => boolean,
-  ) {
+  constructor(stage: Stage, world: World, record: (fact: Fact) => void, isCatchingUp: () => boolean) {
     this.#stage = stage
     this.#world = world
-    this.#getCapabilities = getCapabilities
     this.#record = record
     this.#isCatchingUp = isCatchingUp
     this.#slowness = timingPresets[world.pace].slowness
@@ -148,19 +139,17 @@ export class SearchOperator {
     seeds,
     profile,
     listens,
-    release,
+    otherRelease = false,
     counterHandoff = false,
   }: StartStep): Promise<void> | undefined | void {
     const stage = this.#stage
     const previous = this.#processes.get(machine)
     if (previous !== undefined && previous.phase !== 'stopped') return
     if (previous !== undefined) stage.kill(machine, false)
-    const capabilities = this.#getCapabilities(release)
     const process: ManagedProcess = {
       number: this.#byNumber.length + 1,
       machine,
       seeds,
-      makesCalls: capabilities.features.includes('calls'),
       phase: 'joining',
       stalledUntil: 0,
       isAwaitingResponse: false,
@@ -171,9 +160,9 @@ export class SearchOperator {
     const limits = world.profiles[profile % world.profiles.length] ?? defaultLimits
     const named = this.#updateDNS()
     const addresses = seeds === 'name' ? named : seeds.map((seed) => stage.addressOf(seed))
-    this.#report(process.number, { is: 'launched', name: stage.addressOf(machine), limits, listens, ...capabilities })
-    const setup = { number: process.number, world, limits, listens, counterHandoff, seeds: addresses, ...capabilities }
-    const launching = stage.launch(machine, setup, release)
+    this.#report(process.number, { is: 'launched', name: stage.addressOf(machine), limits, listens })
+    const setup = { number: process.number, world, limits, listens, counterHandoff, seeds: addresses }
+    const launching = stage.launch(machine, setup, otherRelease)
     return launching === undefined ? this.#startPeer(process) : launching.then(() => this.#startPeer(process))
   }
 
@@ -314,9 +303,8 @@ export class SearchOperator {
   }
 
   async #sendProbeCalls(): Promise<void> {
-    const callers = this.#getRunningProcesses()
-      .filter(({ makesCalls }) => makesCalls)
-      .slice(-maxProbePeers)
+    if (!this.#world.features.includes('calls')) return
+    const callers = this.#getRunningProcesses().slice(-maxProbePeers)
     const targets = callers.map(({ machine }) => this.#stage.addressOf(machine))
     const timeout = this.#stage.hasExactTiming ? 1_000 : 3_000
     for (const { machine } of callers) this.#stage.send(machine, { op: 'probe', targets, timeout })

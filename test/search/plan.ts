@@ -2,7 +2,6 @@ import type { Threshold } from '../../lib/common/pure/thresholds.js'
 import type { Bandwidth } from '../../simulation/world/bandwidth.js'
 import type { Conditions } from '../../simulation/world/conditions.js'
 import type { CallCommand, CallLimits } from './calls/plan.js'
-import type { Rule } from './model/rules.js'
 import type { Payload } from './values.js'
 
 /** Describes one run of the search as plain JSON. A plan remains valid if any of its steps are removed. */
@@ -27,11 +26,6 @@ export interface World {
   readonly calls: CallLimits
   /** Overrides for the library's internal thresholds. */
   readonly thresholds: Readonly<Partial<Record<Threshold, number>>>
-  /**
-   * The rules that peers on earlier releases are allowed to violate, because of a bug that is listed in
-   * `fixed-bugs.ts`.
-   */
-  readonly excusedInReleases?: readonly Rule[]
 }
 
 export const features = ['keys', 'beliefs', 'events', 'calls', 'maps', 'presence', 'counters'] as const
@@ -67,7 +61,6 @@ export interface Limits {
   readonly maxKeyBytes: number
   readonly maxValueBytes: number
   readonly maxStateBytes: number
-  /** Earlier releases don't have this option. */
   readonly maxSharedBytes?: number
   readonly maxEventBytes: number
   readonly maxPeers: number
@@ -124,9 +117,9 @@ export interface StartStep {
   readonly profile: number
   /** Whether the program registers handlers for keys and maps. Without them, the peer uses different code paths. */
   readonly listens: boolean
-  /** The index of the earlier release to run, in a mixed-release cluster. */
-  readonly release?: number
-  /** The peer's `counterHandoff` option, which is never passed to an earlier release. */
+  /** Whether the process runs the other release in a mixed cluster, instead of the current sources. */
+  readonly otherRelease?: boolean
+  /** The peer's `counterHandoff` option. */
   readonly counterHandoff?: boolean
 }
 
@@ -143,11 +136,8 @@ export type NetworkStep =
   | { readonly op: 'weather'; readonly changes: Partial<Conditions> }
   /** The machine can still send, but receives nothing. */
   | { readonly op: 'deafen'; readonly machine: number }
-  /**
-   * Limits all links to `mtu`, which is at least `minMtu`, except for traffic from the `spared` machines. All
-   * guarantees must still hold.
-   */
-  | { readonly op: 'narrow'; readonly mtu: number; readonly spared?: readonly number[] }
+  /** Limits all links to `mtu`, which is at least `minMtu`. All guarantees must still hold. */
+  | { readonly op: 'narrow'; readonly mtu: number }
   /** Limits the bandwidth of these machines. Messages can be delayed, but all other guarantees must still hold. */
   | { readonly op: 'throttle'; readonly machines: readonly number[]; readonly bandwidth: Bandwidth }
   | { readonly op: 'heal' }
@@ -164,16 +154,9 @@ export type KeyScope = 'keys' | 'maps' | 'beliefs'
  */
 export type Command =
   | (WriteOptions & { readonly op: 'set'; readonly space: KeyScope; readonly key: string; readonly ttlMs?: number })
-  /** Calls `setDefault` on a map. Has no effect on a release that lacks this method. */
+  /** Calls `setDefault` on a map. */
   | (WriteOptions & { readonly op: 'default'; readonly space: 'maps'; readonly key: string })
-  | {
-      readonly op: 'delete'
-      readonly space: KeyScope
-      readonly key: string
-      readonly count: number
-      /** Whether to skip keys for which this process has no value. */
-      readonly ifPresent?: boolean
-    }
+  | { readonly op: 'delete'; readonly space: KeyScope; readonly key: string; readonly count: number }
   | (WriteOptions & {
       readonly op: 'say'
       readonly durationMS: number

@@ -3,7 +3,7 @@ import type { SharedMap } from '../../lib/maps/map.js'
 import type { Telepathine } from '../../lib/telepathine.js'
 import type { Release } from '../../simulation/release.js'
 import { CallProgram } from './calls/program.js'
-import type { ReleaseCapabilities, FactData, PeerSnapshot } from './facts.js'
+import type { FactData, PeerSnapshot } from './facts.js'
 import {
   timingPresets,
   stopTimeoutMs,
@@ -28,7 +28,7 @@ import { beliefPrefix, readView, viewChecksum } from './view.js'
 import { WriterIdWatcher } from './writer-ids.js'
 
 /** The settings that a process is started with. */
-export interface ProcessSetup extends ReleaseCapabilities {
+export interface ProcessSetup {
   /** The number of the process within its run, starting at 1. */
   readonly number: number
   readonly world: World
@@ -40,7 +40,7 @@ export interface ProcessSetup extends ReleaseCapabilities {
 
 /** Abstracts the differences between a simulated process and a real one. */
 export interface ProcessEnvironment {
-  readonly release: Pick<Release, 'Telepathine' | 'Dispatcher'>
+  readonly release: Release
   readonly port: number
   readonly options: TelepathineOptions
   wall(): number
@@ -90,15 +90,12 @@ export class SearchProgram {
     this.#setup = setup
     this.#env = env
     this.#lastId = setup.number * idsPerProcess
-    const { world, seeds } = setup
-    const { maxSharedBytes: _, ...released } = setup.limits
-    const limits = setup.isEarlyRelease ? released : setup.limits
-    const handoff = setup.counterHandoff && !setup.isReleased && { counterHandoff: true }
-    const options = { ...timingPresets[world.pace].options, udp: world.udp, ...limits, ...handoff, ...env.options }
+    const { world, seeds, limits, counterHandoff } = setup
+    const options = { ...timingPresets[world.pace].options, udp: world.udp, ...limits, counterHandoff, ...env.options }
     const peer = (this.#peer = new env.release.Telepathine(env.port, seeds, options))
     if (this.#hasFeature('maps'))
       this.#maps = ['even', 'odd'].map((name) => peer.map(name, { deletionMS: world.deletionMS }))
-    if (this.#hasFeature('counters') && !setup.isReleased) this.#writerIds = new WriterIdWatcher(peer, env.report)
+    if (this.#hasFeature('counters')) this.#writerIds = new WriterIdWatcher(peer, env.report, env.release)
     this.#watchPeers()
     this.#watchData()
     if (this.#hasFeature('calls')) this.#calls = this.#createCallProgram()
@@ -113,9 +110,7 @@ export class SearchProgram {
       case 'set':
         return this.#hasFeature(order.space) ? this.#repeatWrite(order, (key) => this.#set(order, key)) : undefined
       case 'default':
-        return this.#maps[0]?.setDefault === undefined
-          ? undefined
-          : this.#repeatWrite(order, (key) => this.#setDefault(order, key))
+        return this.#hasFeature('maps') ? this.#repeatWrite(order, (key) => this.#setDefault(order, key)) : undefined
       case 'delete':
         return this.#hasFeature(order.space) ? this.#repeatWrite(order, (key) => this.#delete(order, key)) : undefined
       case 'say':
@@ -158,22 +153,21 @@ export class SearchProgram {
   }
 
   #hasFeature(feature: Feature): boolean {
-    return this.#setup.features.includes(feature)
+    return this.#setup.world.features.includes(feature)
   }
 
   #start(): void {
     this.#isRunning = true
     const peer = this.#peer.start()
-    const joined = this.#setup.isFirstRelease ? peer.ready() : peer.joined()
     const { report } = this.#env
-    joined.then(
+    peer.joined().then(
       () =>
         this.#isRunning &&
         report({
           is: 'joined',
           view: this.#readView(),
           isComplete: peer.isComplete,
-          isFounder: (peer as { isFounder?: boolean }).isFounder,
+          isFounder: peer.isFounder,
         }),
       (error: unknown) => {
         if (codeOf(error) !== 'ERR_STOPPED')
@@ -343,12 +337,11 @@ export class SearchProgram {
     return hasRoom
   }
 
-  #delete({ space, ifPresent }: Extract<Command, { op: 'delete' }>, key: string): boolean {
+  #delete({ space }: Extract<Command, { op: 'delete' }>, key: string): boolean {
     const { store, name } = this.#resolveStore(space, key)
     const over = readId(store.get(name))
-    // Only shared maps define what deleting a missing key does, so skip such a deletion everywhere else, and also if
-    // `ifPresent` is set.
-    if (over === undefined && (ifPresent === true || space !== 'maps')) return true
+    // Only shared maps define what deleting a missing key does, so skip such a deletion everywhere else.
+    if (over === undefined && space !== 'maps') return true
     store.delete(name)
     this.#env.report({ is: 'deleted', space, key, over })
     return true
@@ -364,8 +357,7 @@ export class SearchProgram {
   }
 
   #say(order: Extract<Command, { op: 'say' }>): boolean {
-    const { durationMS, buffer } = order
-    const newcomers = order.newcomers || this.#setup.isFirstRelease
+    const { durationMS, buffer, newcomers } = order
     const id = ++this.#lastId
     const data = createValue(id, order)
     const hasRoom = newcomers
@@ -400,7 +392,7 @@ export class SearchProgram {
   }
 
   #readView(): PeerSnapshot {
-    return readView(this.#peer, this.#maps, this.#setup.features, this.#retainedValues)
+    return readView(this.#peer, this.#maps, this.#setup.world.features, this.#retainedValues)
   }
 }
 

@@ -1,8 +1,8 @@
 /** Transforms a plan, typically to remove the trigger for a known bug. */
 import type { Rule } from './model/rules.js'
-import type { Command, defaultLimits, Feature, Limits, Plan, StartStep, Step } from './plan.js'
+import type { Command, defaultLimits, Plan, StartStep, Step } from './plan.js'
 
-export type PlanRewrite = (plan: Plan) => Plan
+type PlanRewrite = (plan: Plan) => Plan
 
 /**
  * Keeps a known bug from failing the search. It is either a rewrite that removes the bug's trigger from a plan or, if
@@ -13,69 +13,19 @@ export type BugSwitch = PlanRewrite | Rule
 export const settle: Step = { op: 'settle' }
 
 /**
- * Creates a plan rewrite that maps each step with `replace`. The callback's `round` argument lists the steps that have
- * been output so far, starting with the most recent `settle` step if there is one.
- */
-export function steps(
-  replace: (step: Step, round: readonly Step[], plan: Plan) => Step | readonly Step[],
-): PlanRewrite {
-  return (plan) => {
-    const result: Step[] = []
-    let round: Step[] = []
-    for (const step of plan.steps) {
-      const replaced = replace(step, round, plan)
-      for (const each of 'op' in replaced ? [replaced] : replaced) {
-        if (each.op === 'settle') round = []
-        round.push(each)
-        result.push(each)
-      }
-    }
-    return { ...plan, steps: result }
-  }
-}
-
-/**
  * Creates a rewrite that maps each command with `replace`, including commands that run inside handlers. Return
  * undefined to remove a command.
  */
 export function commands(replace: (command: Command, plan: Plan) => Command | undefined): PlanRewrite {
-  return steps((step, _, plan) => {
-    if (step.op !== 'run') return step
-    const command = replace(unwrapCommand(step.command), plan)
-    if (command === undefined) return []
-    return { ...step, command: step.command.op === 'react' ? { ...step.command, command } : command }
+  return (plan) => ({
+    ...plan,
+    steps: plan.steps.flatMap((step): Step | Step[] => {
+      if (step.op !== 'run') return step
+      const command = replace(unwrapCommand(step.command), plan)
+      if (command === undefined) return []
+      return { ...step, command: step.command.op === 'react' ? { ...step.command, command } : command }
+    }),
   })
-}
-
-/** Creates a rewrite that changes some limits in each of the plan's `profiles`. */
-export function limits(change: (limits: Limits, plan: Plan) => Partial<Limits>): PlanRewrite {
-  return (plan) => {
-    const profiles = plan.world.profiles.map((profile) => ({ ...profile, ...change(profile, plan) }))
-    return { ...plan, world: { ...plan.world, profiles } }
-  }
-}
-
-/** Allows peers on earlier releases to violate a rule. The other peers in the cluster must still satisfy it. */
-export function skipRuleInPastReleases(rule: Rule): PlanRewrite {
-  return (plan) => {
-    const excusedInReleases = [...(plan.world.excusedInReleases ?? []), rule]
-    return { ...plan, world: { ...plan.world, excusedInReleases } }
-  }
-}
-
-/** Applies `rewrites` only to plans that match `predicate`. */
-export function when(predicate: (plan: Plan) => boolean, ...rewrites: readonly PlanRewrite[]): PlanRewrite {
-  return (plan) => (predicate(plan) ? rewrites.reduce((result, rewrite) => rewrite(result), plan) : plan)
-}
-
-/** Returns a predicate for plans that use any of these features. */
-export function usesFeature(...features: readonly Feature[]): (plan: Plan) => boolean {
-  return ({ world }) => features.some((feature) => world.features.includes(feature))
-}
-
-/** Returns a predicate for plans that contain a matching command. */
-export function hasCommand(predicate: (command: Command) => boolean): (plan: Plan) => boolean {
-  return (plan) => commandsIn(plan.steps).some(predicate)
 }
 
 /** Returns the commands in these steps, including those inside handlers. */

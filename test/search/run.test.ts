@@ -1,19 +1,18 @@
 import t from 'tap'
 import { thresholds } from '../../lib/common/pure/thresholds.js'
-import type { TelepathineOptions } from '../../lib/peer/options.js'
 import { present, type Release } from '../../simulation/release.js'
 import { generatePlan, withSignedLogs } from './generate-plan.js'
 import type { Fact } from './facts.js'
 import type { Plan, Step } from './plan.js'
 import { run } from './run.js'
-import { applyBugSwitches, getBugSwitchNames } from './switches.js'
+import { applyBugSwitches } from './switches.js'
 import { plainWorld } from './fixtures/world.js'
 
 const burst = { op: 'set', space: 'keys', key: 'a', shape: 'text', size: 30, count: 200, heedsDrain: true } as const
 const plan: Plan = {
   world: { ...generatePlan(1).world, features: ['keys'], pace: 'lan', thresholds: { pageBits: 2 } },
   steps: [
-    { op: 'start', machine: 0, seeds: [], profile: 0, listens: true, release: 0 },
+    { op: 'start', machine: 0, seeds: [], profile: 0, listens: true, otherRelease: true },
     { op: 'start', machine: 1, seeds: [0], profile: 0, listens: true },
     { op: 'weather', changes: { loss: 0.2 } },
     { op: 'wait', ms: 100 },
@@ -21,7 +20,7 @@ const plan: Plan = {
   ],
 }
 
-const { unchecked } = applyBugSwitches(plan, getBugSwitchNames(false))
+const { unchecked } = applyBugSwitches(plan)
 
 /** Returns run options that use the current library with a modified `set`. */
 function withSet(set: (peer: InstanceType<Release['Telepathine']>, key: string, write: () => boolean) => boolean) {
@@ -30,7 +29,7 @@ function withSet(set: (peer: InstanceType<Release['Telepathine']>, key: string, 
       return set(this, key, () => super.set(key, value))
     }
   }
-  return { unchecked, releases: [{ ...present, Telepathine: Faulty }] }
+  return { unchecked, beside: { ...present, Telepathine: Faulty } }
 }
 
 t.test('a plan produces the same trace on every run, and the internal thresholds are restored', async (t) => {
@@ -56,8 +55,8 @@ t.test('a plan with certificates uses signed logs, and produces the same trace o
   t.ok(tally.count('thresholds', 'maxSignedBatch') > 0)
 })
 
-t.test("a replacement peer reuses a counter's writer ID, and old releases still run the same plan", async (t) => {
-  const start = { op: 'start', seeds: [0], profile: 0, listens: true, counterHandoff: true, release: 0 } as const
+t.test("a replacement peer reuses a counter's writer ID", async (t) => {
+  const start = { op: 'start', seeds: [0], profile: 0, listens: true, counterHandoff: true } as const
   const steps = [1, 2].flatMap((machine): Step[] => [
     { ...start, machine },
     { op: 'ready' },
@@ -71,15 +70,6 @@ t.test("a replacement peer reuses a counter's writer ID, and old releases still 
   const { findings, tally } = await run(deploy, { unchecked })
   t.strictSame(findings, [])
   t.match(String(tally), /^writerIds: continued 1, created 1, received 3$/m)
-
-  class Earlier extends present.Telepathine {
-    constructor(port: number, seeds: readonly string[], options: TelepathineOptions) {
-      if ('counterHandoff' in options) throw new Error('unknown option')
-      super(port, seeds, options)
-    }
-  }
-  const releases = [{ ...present, Telepathine: Earlier as Release['Telepathine'] }]
-  t.strictSame((await run(deploy, { unchecked, releases })).findings, [])
 })
 
 t.test('the search detects a write that the library silently drops', async (t) => {

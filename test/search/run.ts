@@ -1,21 +1,20 @@
 import { inspect } from 'node:util'
 import { present, type Release } from '../../simulation/release.js'
-import type { ReleaseCapabilities, Fact } from './facts.js'
+import type { Fact } from './facts.js'
 import { SearchModel } from './model/model.js'
 import type { Finding, Rule } from './model/rules.js'
 import { SearchOperator } from './operator.js'
-import type { Plan, Step, World } from './plan.js'
+import type { Plan, Step } from './plan.js'
 import { applyGlobalSettings, takeThresholdCounts } from './prepare.js'
 import { freePort, RealStage } from './real-stage.js'
 import { SimulatedStage } from './simulated-stage.js'
-import { isEarlyRelease, lacksPulls } from './switches.js'
 import { Tally } from './tally.js'
 
 const maxRealRounds = 5
 
 export interface RunOptions {
-  /** The earlier releases that `start` steps can refer to. */
-  readonly releases?: readonly Release[]
+  /** The release for the `start` steps that have `otherRelease`. Defaults to the current sources. */
+  readonly beside?: Release | undefined
   /** Whether each peer is a real process. */
   readonly isReal?: boolean
   /** The rules to skip. */
@@ -38,17 +37,15 @@ export interface SearchOutcome {
  * a time.
  */
 export async function run({ world, steps }: Plan, options: RunOptions = {}): Promise<SearchOutcome> {
-  const { releases = [], isReal = false, unchecked = [], trace } = options
+  const { beside = present, isReal = false, unchecked = [], trace } = options
   const tally = new Tally()
   let facts: Fact[] = []
   const record = (fact: Fact): void => {
     facts.push(fact)
     operator.onFact(fact)
   }
-  const stage = isReal ? new RealStage(await freePort(), record) : new SimulatedStage(world, releases, record)
-  const getCapabilities = (index: number | undefined): ReleaseCapabilities =>
-    detectCapabilities(world, releases[index ?? -1] ?? present)
-  const operator = new SearchOperator(stage, world, getCapabilities, record, () => {
+  const stage = isReal ? new RealStage(await freePort(), record) : new SimulatedStage(world, beside, record)
+  const operator = new SearchOperator(stage, world, record, () => {
     checkFacts()
     return model.isCatchingUp
   })
@@ -94,13 +91,4 @@ export async function run({ world, steps }: Plan, options: RunOptions = {}): Pro
 function firstRounds(steps: readonly Step[]): readonly Step[] {
   const ends = steps.flatMap(({ op }, index) => (op === 'settle' ? index : []))
   return steps.slice(0, ends[maxRealRounds - 1])
-}
-
-function detectCapabilities(world: World, release: Release): ReleaseCapabilities {
-  const isReleased = release.Telepathine !== present.Telepathine
-  const age = { isReleased, isEarlyRelease: isEarlyRelease(release), lacksPulls: lacksPulls(release) }
-  if ('joined' in release.Telepathine.prototype) return { ...age, isFirstRelease: false, features: world.features }
-  // Release 1.0.0 has no shared data, and doesn't propagate the deletion of a `believe` key.
-  const features = world.features.filter((name) => /keys|events|calls/.test(name))
-  return { ...age, isFirstRelease: true, features }
 }

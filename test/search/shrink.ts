@@ -69,8 +69,8 @@ function simplifications({ features, thresholds }: World): ((world: World) => Wo
 
 function smallerSteps(step: Step): Step[] {
   if (step.op === 'run') return smallerCommands(step.command).map((command) => ({ ...step, command }))
-  if (step.op === 'start' && step.release !== undefined) {
-    const { release: _, ...present } = step
+  if (step.op === 'start' && step.otherRelease === true) {
+    const { otherRelease: _, ...present } = step
     return [present]
   }
   if (step.op === 'start' && step.counterHandoff === true) {

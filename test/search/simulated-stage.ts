@@ -21,7 +21,7 @@ const maxEventsPerInstant = 2_000_000
 export class SimulatedStage implements Stage {
   readonly hasExactTiming = true
   readonly #world: World
-  readonly #releases: readonly Release[]
+  readonly #otherRelease: Release
   readonly #record: (fact: Fact) => void
   readonly #time = new VirtualTime()
   readonly #random: Random
@@ -36,9 +36,9 @@ export class SimulatedStage implements Stage {
   /** Whether the two sides of the partition reject each other's connections. */
   #isRejecting = false
 
-  constructor(world: World, releases: readonly Release[], record: (fact: Fact) => void) {
+  constructor(world: World, otherRelease: Release, record: (fact: Fact) => void) {
     this.#world = world
-    this.#releases = releases
+    this.#otherRelease = otherRelease
     this.#record = record
     this.#random = seededRandom(world.seed)
     const noopListener = { sent: () => {}, delivered: () => {} }
@@ -72,7 +72,7 @@ export class SimulatedStage implements Stage {
     return [`${seedHostname}:${this.#getOrCreateMachine(0).port}`]
   }
 
-  launch(index: number, setup: ProcessSetup, release: number | undefined): undefined {
+  launch(index: number, setup: ProcessSetup, otherRelease: boolean): undefined {
     const machine = this.#getOrCreateMachine(index)
     const clock = machine.boot()
     const { epoch, host: address, port } = machine
@@ -97,7 +97,7 @@ export class SimulatedStage implements Stage {
     this.#programs.set(
       index,
       new SearchProgram(setup, {
-        release: this.#releases[release ?? -1] ?? present,
+        release: otherRelease ? this.#otherRelease : present,
         port,
         options: { address, clock, transport, random: this.#random.fork(`process ${setup.number}`), ...security },
         wall: () => clock.wall(),
@@ -147,9 +147,6 @@ export class SimulatedStage implements Stage {
         for (const other of this.#getOtherMachineIndices(step.machine)) network.cut(other, step.machine)
         return
       case 'narrow':
-        for (const from of step.spared ?? []) {
-          for (const to of this.#getOtherMachineIndices(from)) network.link(from, to, { mtu: Infinity })
-        }
         return network.set({ mtu: step.mtu })
       case 'throttle':
         for (const machine of step.machines) network.throttle(indexOf(machine), step.bandwidth)

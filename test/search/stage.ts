@@ -15,7 +15,7 @@ export interface Stage {
   /** Points the shared seed hostname at these machines, and returns the seeds that a peer needs to reach them. */
   setDNSRecords(machines: readonly number[]): readonly string[]
   /** Starts a process. It is ready for commands when the promise resolves, or immediately if no promise is returned. */
-  launch(machine: number, setup: ProcessSetup, release: number | undefined): Promise<void> | undefined
+  launch(machine: number, setup: ProcessSetup, otherRelease: boolean): Promise<void> | undefined
   send(machine: number, order: OperatorCommand): void
   /** Kills a machine's process. If `silently` is true, the host also stops responding. */
   kill(machine: number, silently: boolean): void

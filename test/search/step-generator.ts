@@ -22,7 +22,7 @@ interface GeneratorOptions {
   readonly world: World
   readonly size: RunSize
   readonly peers: number
-  readonly releases: number
+  readonly isMixed: boolean
 }
 
 /** Generates the steps of a plan, as rounds of operator actions, network faults and application commands. */
@@ -269,7 +269,7 @@ export class StepGenerator {
   }
 
   #startProcess(machine: number, through = pick(this.#random, this.#runningMachines)): void {
-    const { world, releases } = this.#options
+    const { world, isMixed } = this.#options
     const one = through === undefined ? [] : [through]
     const seeds = {
       name: 'name',
@@ -284,10 +284,10 @@ export class StepGenerator {
       profile: this.#random.below(world.profiles.length),
       listens: randomChance(this.#random, this.#listenerProbability),
     }
-    // Always draw this random number, so that a random seed produces the same steps with and without earlier releases.
-    const release = this.#random.below(2 * Math.max(1, releases))
+    // Always draw this random number, so that a random seed produces the same steps in a mixed cluster.
+    const otherRelease = this.#random.below(2) === 0 && isMixed
     this.#startCount++
-    this.#addSteps(release < releases ? { ...step, release } : step)
+    this.#addSteps(otherRelease ? { ...step, otherRelease } : step)
     this.#runningMachines = [...this.#runningMachines.filter((other) => other !== machine), machine]
     this.#maybeAddSetDefault(machine)
   }

@@ -12,7 +12,7 @@ import {
 import { commandsIn, limitRange, runningAfter, settle } from './rewrite.js'
 import { maxEncodedBytes } from './values.js'
 
-/** The highest MTU to test. At about this size and above, the largest datagram of any release fits. */
+/** The highest MTU to test. At about this size and above, a datagram of `maxDatagramBytes` fits. */
 const maxMtu = 1_420
 /** Each fault needs one degraded peer and two healthy ones, to check that the healthy peers still see each other. */
 const minPeers = 3

@@ -55,7 +55,6 @@ export const loweredThresholds: Record<
   maxSummedShares: [0, 1],
   recordRetentionMs: [0, 500],
   maxFingerprints: [64, 1_024],
-  maxLegacyCopies: [1, 3, 16],
   minSerialSlots: [1, 2, 4],
   maxListedSerials: [1, 3],
   minWindowBytes: [1_024, 49_152],

@@ -1,8 +1,7 @@
 import type { Gossip } from '../../lib/gossip/gossip.js'
-import { SharedRegistry } from '../../lib/maps/shared.js'
 import { shareAt } from '../../lib/maps/counter-totals.js'
-import { getPeerPort } from '../../lib/peer/port.js'
 import type { Telepathine } from '../../lib/telepathine.js'
+import { present, type Release } from '../../simulation/release.js'
 
 /**
  * A change to a process's writer IDs, which are the keys under which it stores its counter shares. `share` is the ID's
@@ -17,15 +16,15 @@ export function isWriterIdEvent(event: { readonly is: string }): event is Writer
   return event.is.startsWith('id:')
 }
 
-/** Reports a peer's writer IDs, which the public API doesn't expose. Earlier releases don't have them. */
+/** Reports a peer's writer IDs, which the public API doesn't expose. */
 export class WriterIdWatcher {
   readonly #gossip: Gossip
   readonly #report: (event: WriterIdEvent) => void
   readonly #createdIds = new Set<string>()
   #heldIds = new Set<string>()
 
-  constructor(peer: Telepathine, report: (event: WriterIdEvent) => void) {
-    this.#gossip = (getPeerPort(peer).getInstance(SharedRegistry) as SharedRegistry).tables.peer.gossip
+  constructor(peer: Telepathine, report: (event: WriterIdEvent) => void, release = present) {
+    this.#gossip = findGossip(peer, release)
     this.#report = report
     const ids = this.#gossip.writerIds
     // Wrap every method, because polling would miss an ID that is received and forwarded in one event loop iteration.
@@ -61,4 +60,25 @@ export class WriterIdWatcher {
     const table = this.#gossip.tables.known('C', 'total')
     return table === undefined ? 0 : shareAt(table, table.find(id))
   }
+}
+
+/**
+ * Returns a peer's protocol state machine by intercepting one call to it. `getPeerPort` only accepts peers that run the
+ * current sources, and another release's package doesn't export its own.
+ */
+function findGossip(peer: Telepathine, release: Release): Gossip {
+  let prototype = release.Gossip.prototype
+  while (!Object.hasOwn(prototype, 'delete')) prototype = Object.getPrototypeOf(prototype) as Gossip
+  const original = Object.getOwnPropertyDescriptor(prototype, 'delete') as PropertyDescriptor
+  const callees: Gossip[] = []
+  prototype.delete = function (this: Gossip): boolean {
+    callees.push(this)
+    return false
+  }
+  try {
+    peer.delete('absent')
+  } finally {
+    Object.defineProperty(prototype, 'delete', original)
+  }
+  return callees[0] as Gossip
 }

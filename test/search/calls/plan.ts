@@ -46,7 +46,3 @@ export interface CallCommand extends Payload, HandlerBehavior {
 export type CallKind = 'request' | 'push' | 'stream' | 'gather'
 
 export const defaultTimeoutMs = 30_000
-
-export function mayFail({ fails, hangs = false, timeout = defaultTimeoutMs, takesMs }: CallCommand): boolean {
-  return fails || hangs || timeout < 1_000 + takesMs
-}

@@ -1,5 +1,5 @@
 import type { Telepathine } from '../../../lib/telepathine.js'
-import type { CallOptions, Dispatcher, WorkStats } from '../../../lib/work/index.js'
+import type { CallOptions, Dispatcher } from '../../../lib/work/index.js'
 import { createValue, overwriteBuffers } from '../values.js'
 import { CallHandlers, type Chunk, type CallInput } from './handlers.js'
 import type { CallHost } from './host.js'
@@ -85,8 +85,7 @@ export class CallProgram {
   }
 
   #reportDropped(): void {
-    // Earlier releases don't have the `dropped` counter.
-    const { dropped = 0 } = this.#work.stats as Partial<WorkStats>
+    const { dropped } = this.#work.stats
     if (dropped > this.#dropped) this.#host.report({ is: 'dropped', count: dropped - this.#dropped })
     this.#dropped = dropped
   }

@@ -61,33 +61,22 @@ t.test('an event that is reported as missed is no longer expected to arrive', as
   t.strictSame(stuckFor(60_000, facts).findings, [])
 })
 
-t.test('the catch-up deadline is waived for old releases, real processes and partitions', async (t) => {
+t.test('the catch-up deadline is waived for real processes and partitions', async (t) => {
   const facts = await factsOf(commands.keys)
-  const released = facts.map((fact) => (fact.is === 'launched' && fact.by === 2 ? { ...fact, lacksPulls: true } : fact))
   const parted = await factsOf(commands.keys, 'receive', { op: 'partition', machines: [0] })
-  for (const model of [stuckFor(60_000, released), stuckFor(60_000, facts, false), stuckFor(60_000, parted)]) {
+  for (const model of [stuckFor(60_000, facts, false), stuckFor(60_000, parted)]) {
     t.strictSame([model.findings, model.excused.catchUp], [[], 1])
   }
 })
 
-t.test('only old releases without pull replication may declare a peer on a slow link dead', async (t) => {
+t.test("a low-bandwidth link doesn't excuse declaring a running peer dead", async (t) => {
   const facts = await factsOf(commands.keys)
-  const broken = (lacksPulls: boolean): string[] => {
-    const planted = facts.flatMap((fact): Fact[] => {
-      if (fact.is === 'launched') return [{ ...fact, isReleased: true, lacksPulls }]
-      const death = { at: fact.at, by: 2, is: 'peer:stop', peer: '10.0.0.0:9000', reason: 'failed' } as const
-      return fact.is === 'throttled' ? [fact, death] : [fact]
-    })
-    return stuckFor(0, planted).findings.map(({ rule }) => rule)
-  }
-  t.strictSame([broken(false), broken(true)], [['falseDeath'], []])
-})
-
-t.test('a rate-limited writer cycles through its keys until the catchUp step stops it', async (t) => {
-  const paced = { ...commands.keys, size: 20, count: 1_000, pace: { everyMs: 100, keys: 2 } }
-  const facts = await factsOf(paced, 'send', { op: 'wait', ms: 450 })
+  const planted = facts.flatMap((fact): Fact[] => {
+    const death = { at: fact.at, by: 2, is: 'peer:stop', peer: '10.0.0.0:9000', reason: 'failed' } as const
+    return fact.is === 'throttled' ? [fact, death] : [fact]
+  })
   t.strictSame(
-    facts.flatMap((fact) => (fact.is === 'set' ? fact.key : [])),
-    ['a0', 'a1', 'a0', 'a1', 'a0'],
+    stuckFor(0, planted).findings.map(({ rule }) => rule),
+    ['falseDeath'],
   )
 })

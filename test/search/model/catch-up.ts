@@ -120,13 +120,12 @@ export class CatchUpModel implements SubModel {
 
   /**
    * Whether the time limit for catching up applies. It requires virtual time, a healed network, and no peer that
-   * started since the last `settle` step. It also doesn't apply if any peer runs 1.6.0 or earlier, because those
-   * releases send duplicates, which saturate the other peers' links too.
+   * started since the last `settle` step.
    */
   #isGuaranteed(since: number): boolean {
     const truth = this.#truth
-    const isSupported = (each: ProcessState): boolean => !each.lacksPulls && truth.startedBeforeRound(each)
-    return truth.hasExactTiming && truth.reach.hasHealedBy(since) && truth.running().every(isSupported)
+    const areSettled = truth.running().every((each) => truth.startedBeforeRound(each))
+    return truth.hasExactTiming && truth.reach.hasHealedBy(since) && areSettled
   }
 
   /** Returns how many bytes each reader is missing from each peer that has written since the last `settle` step. */
@@ -138,7 +137,6 @@ export class CatchUpModel implements SubModel {
       return [...this.#views].flatMap(([reader, view]) => {
         if (reader === writer) return []
         const lacks = ({ space, key, id, bytes }: FactOf<'set'>): boolean =>
-          reader.features.includes(space) &&
           (space === 'maps' ? view.maps : view.keys.get(writer.name))?.get(key) !== id &&
           !reader.maySkipEntry(writer, key, bytes)
         return {

@@ -22,10 +22,7 @@ interface Share {
   readonly held: Range
   /** The range of all values that the share has ever had. */
   readonly ever: Range
-  /**
-   * The writer IDs (the keys of counter shares) that this process has used for increments. Empty if it runs an earlier
-   * release.
-   */
+  /** The writer IDs (the keys of counter shares) that this process has used for increments. */
   readonly ids: Set<string>
 }
 
@@ -58,7 +55,7 @@ export class CounterModel implements SubModel {
       share.sum += fact.amount
       for (const range of [share.held, share.ever]) widen(range, exactly(share.sum))
     }
-    if (!process.features.includes('counters')) return
+    if (!this.#truth.world.features.includes('counters')) return
     if (fact.is === 'joined' && this.#shares.size > 0) {
       if (this.#truth.holders.mustHaveData(process, fact)) this.#checkTotal('joinedShared', process, fact.view)
       else this.#check.excuse('joinedShared')
@@ -68,13 +65,14 @@ export class CounterModel implements SubModel {
   }
 
   onSettled(allViews: ReadonlyMap<ProcessState, PeerSnapshot>): void {
-    const { holders } = this.#truth
+    const { holders, world } = this.#truth
+    if (!world.features.includes('counters')) return
     if (holders.mayHaveLostSharedData && this.#shares.size > 0) this.#check.excuse('sharedSurvives')
     for (const [process, { sum, held, ever, ids }] of this.#shares) {
       if (holders.mustRetainEntriesOf(process) || this.#haveRunningHolders(ids)) Object.assign(held, exactly(sum))
       else if (holders.mayHaveLostSharedData) widen(held, ever)
     }
-    const views = [...allViews].filter(([{ features }]) => features.includes('counters'))
+    const views = [...allViews]
     for (const [process, view] of views) {
       const [first = process, { counter } = view] = views[0] ?? []
       this.#checkTotal('sharedSurvives', process, view)

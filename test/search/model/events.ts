@@ -66,8 +66,7 @@ export class EventModel implements SubModel {
       // Events with `newcomers: false` can still reach a peer that gets the sender's log only after it has joined. The
       // peer handles that log as it would after a partition heals.
       const isFullySynced = receiver.joinedAt === Infinity || truth.holders.isFullySynced(receiver)
-      const isDue =
-        truth.isFaultFree || (isFullySynced && !receiver.isPastRelease && !truth.mayBeForgotten(said.sender))
+      const isDue = truth.isFaultFree || (isFullySynced && !truth.mayBeForgotten(said.sender))
       const rule = this.#mayKnowViaJoiningPeer(receiver, peer) ? 'concurrentJoin' : 'eventEnds'
       if (isDue) this.#check(rule, said.newcomers, () => `${seen}, which is not for newcomers`)
       else if (!said.newcomers) this.#check.excuse(rule)

@@ -3,19 +3,15 @@ import { stopTimeoutMs } from '../plan.js'
 import type { RuleChecker } from './rules.js'
 import { getOrCreate, type SubModel, type ProcessState, type RunGroundTruth } from './truth.js'
 
-/**
- * How many bytes each entry counts toward `maxStateBytes`, in addition to its key and value. A deletion in a map counts
- * at most `deletionBytes`.
- */
+/** How many bytes each entry counts toward `maxStateBytes`, in addition to its key and value. */
 const entryOverheadBytes = 100
-const deletionBytes = 500
 /**
  * The additional bytes that a signed entry stores as proof: a header with an Ed25519 signature, and up to eight hashes.
  */
 const signatureOverheadBytes = 250
 /**
- * The number of bytes to allow for a shared entry's header. The check accepts the rejection of any write that is within
- * this many bytes of the size limit.
+ * The check accepts the rejection of any write that is within this many bytes of `maxValueBytes`. That covers the 302
+ * bytes that a 1.9.0 peer in a mixed cluster reserves in each map value.
  */
 const sharedEntryHeaderBytes = 310
 
@@ -67,16 +63,13 @@ export class LimitsAndErrorsModel implements SubModel {
         () => `${process.label} kept value ${altered[0]}, and that has changed`,
       )
     }
-    // Releases 1.0.0 and 1.1.0 count shared entries toward their writer's limit.
-    const isMixed = this.#truth.processes.some(({ isEarlyRelease }) => isEarlyRelease)
     const overhead = entryOverheadBytes + (this.#truth.world.signed === true ? signatureOverheadBytes : 0)
     switch (fact.is) {
       case 'set':
-        if (fact.space === 'maps') this.#sharedBytes += entryOverheadBytes + fact.key.length + fact.bytes
-        if (fact.space === 'maps' && !isMixed) return
+        if (fact.space === 'maps') return void (this.#sharedBytes += entryOverheadBytes + fact.key.length + fact.bytes)
         return setEntrySize(usage, fact.space + fact.key, overhead + fact.key.length + fact.bytes)
       case 'deleted':
-        return setEntrySize(usage, fact.space + fact.key, fact.space === 'keys' || !isMixed ? 0 : deletionBytes)
+        return setEntrySize(usage, fact.space + fact.key, 0)
       case 'said':
         return void (usage.eventBytes += entryOverheadBytes + fact.bytes)
       case 'tracked':
@@ -85,7 +78,7 @@ export class LimitsAndErrorsModel implements SubModel {
       case 'refused':
         return this.#check(
           'refusal',
-          isAtLimit(fact, process, usage, isMixed ? undefined : this.#sharedBytes),
+          isAtLimit(fact, process, usage, this.#sharedBytes),
           () =>
             `${process.label} holds about ${usage.bytes} bytes, and ` +
             `${fact.op} of ${fact.bytes} threw ${fact.message}`,
@@ -139,7 +132,7 @@ export class LimitsAndErrorsModel implements SubModel {
     if (isFaultFree) return false
     if ([...this.#peersOnDownHosts].some((name) => this.#failedPeers.has(name))) return true
     const hasEndedUnseen = ({ end, wasStopConfirmed }: ProcessState): boolean => end === 'vanish' || !wasStopConfirmed
-    return process.isPastRelease || !reach.isFaultFreeSince(process.endedAt) || processes.some(hasEndedUnseen)
+    return !reach.isFaultFreeSince(process.endedAt) || processes.some(hasEndedUnseen)
   }
 
   /**
@@ -170,14 +163,14 @@ function isAtLimit(
   rejection: FactOf<'refused'>,
   { limits }: ProcessState,
   usage: ProcessUsage,
-  sharedBytes?: number,
+  sharedBytes: number,
 ): boolean {
   const { op, bytes, keyBytes } = rejection
   // Treat a limit as reached once it is half used, because the peer's internal data counts toward it too.
   const limit = op === 'say' ? limits.maxEventBytes : limits.maxStateBytes
-  const isSharedFull = op !== 'delete' && 2 * ((sharedBytes ?? Infinity) + bytes) > (limits.maxSharedBytes ?? Infinity)
+  const isSharedFull = op !== 'delete' && 2 * (sharedBytes + bytes) > (limits.maxSharedBytes ?? Infinity)
   const isOwnFull = 2 * ((op === 'say' ? usage.eventBytes : usage.bytes) + bytes) > limit
-  const isFull = rejection.isShared ? isSharedFull || (sharedBytes === undefined && isOwnFull) : isOwnFull
+  const isFull = rejection.isShared ? isSharedFull : isOwnFull
   switch (rejection.code) {
     case 'ERR_TOO_LARGE':
       return isFull || bytes + sharedEntryHeaderBytes > limits.maxValueBytes || keyBytes + 16 > limits.maxKeyBytes

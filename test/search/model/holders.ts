@@ -65,10 +65,8 @@ export class DataHolders {
   mustHaveData(process: ProcessState, { isComplete, isFounder }: FactOf<'joined'>): boolean {
     const run = this.#context
     if (run.isFaultFree) return true
-    if (process.isPastRelease || run.processes.some(({ isEarlyRelease }) => isEarlyRelease) || !isComplete) return false
-    return (
-      (isFounder === false && !this.mayHaveMetUnsyncedPeer(process)) || this.findReachableDonor(process) !== undefined
-    )
+    if (!isComplete) return false
+    return (!isFounder && !this.mayHaveMetUnsyncedPeer(process)) || this.findReachableDonor(process) !== undefined
   }
 
   /**
@@ -83,9 +81,7 @@ export class DataHolders {
     // A joining peer only waits for other peers to connect to it if none of its seeds responds.
     const waits = !processes.some((other) => process.hasSeed(other) && other.portClosedAt >= startedAt)
     const dials = (other: ProcessState): boolean =>
-      !other.usesDNSSeed &&
-      other.hasSeed(process) &&
-      (!process.wasHostDown || (probesUnresponsiveSeeds && !other.isPastRelease))
+      !other.usesDNSSeed && other.hasSeed(process) && (!process.wasHostDown || probesUnresponsiveSeeds)
     const found = [...this.#syncedProcesses].find(
       ([other, since]) =>
         other.isRunning &&
@@ -115,8 +111,6 @@ export class DataHolders {
   onFact(fact: Fact, process: ProcessState): void {
     if (fact.is === 'started') {
       this.#handoffRecipients.delete(process)
-      // On 1.2.0, a peer without seeds considers itself fully synced as soon as it starts.
-      if (process.isPastRelease && process.seedAddresses.length === 0) this.#unsyncedProcesses.set(process, Infinity)
     } else if (fact.is === 'joined') {
       if (this.mustHaveData(process, fact)) this.#markFullySynced(process)
       else this.#unsyncedProcesses.set(process, Infinity)
@@ -139,14 +133,9 @@ export class DataHolders {
    */
   #findHandoffRecipients(leaver: ProcessState): ProcessState[] {
     const run = this.#context
-    if (!leaver.wasStopConfirmed || run.processes.some(({ isEarlyRelease }) => isEarlyRelease)) return []
+    if (!leaver.wasStopConfirmed) return []
     const hasRun = leaver.endedAt > leaver.startedAt
-    const triesSeeds =
-      run.hasExactTiming &&
-      hasRun &&
-      leaver.livePeersAtStop.length === 0 &&
-      !leaver.isPastRelease &&
-      !leaver.usesDNSSeed
+    const triesSeeds = run.hasExactTiming && hasRun && leaver.livePeersAtStop.length === 0 && !leaver.usesDNSSeed
     const isHeir = (other: ProcessState): boolean =>
       triesSeeds
         ? leaver.hasSeed(other) && !other.wasHostDown && run.reach.wereConnected(leaver, other, leaver.endedAt)
@@ -158,7 +147,7 @@ export class DataHolders {
 
   #markFullySynced(process: ProcessState): void {
     this.#syncedProcesses.set(process, this.#context.now)
-    if (!process.isFirstRelease) this.#processesWithSharedData.add(process)
+    this.#processesWithSharedData.add(process)
   }
 
   onSettled(): void {

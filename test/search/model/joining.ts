@@ -65,10 +65,10 @@ export class JoinModel implements SubModel {
     else if (fact.is === 'started') for (const set of [this.#setters, this.#warnedAtStop]) set.delete(process)
     else if (fact.is === 'unshared') this.#warnedAtStop.add(process)
     else if (fact.is === 'turned away') this.#rejectedAt.set(process, fact.at)
-    else if (fact.is === 'stopped' && !process.isPastRelease) this.#checkStop(process)
+    else if (fact.is === 'stopped') this.#checkStop(process)
     else if (fact.is === 'joined') {
       this.#checkJoinTime(process)
-      if (!process.isPastRelease) this.#checkResult(process, fact)
+      this.#checkResult(process, fact)
     }
   }
 
@@ -86,7 +86,7 @@ export class JoinModel implements SubModel {
 
   #checkJoinTime(process: ProcessState): void {
     const truth = this.#truth
-    if (!truth.hasExactTiming || (process.isPastRelease && !truth.isFaultFree)) return this.#check.excuse('joinTime')
+    if (!truth.hasExactTiming) return this.#check.excuse('joinTime')
     const ms = truth.now - process.startedAt
     const delayMs = truth.maxDelaySince(process.startedAt) + this.#extraTransferMs(process)
     const limit = (truth.isFaultFree ? maxJoinMs : maxJoinWithFaultsMs) + delayMs
@@ -133,9 +133,9 @@ export class JoinModel implements SubModel {
       const hadTrouble = hadFault || this.#mayAwaitRejectedPeer(process, others)
       return this.#check('founding', hadTrouble, () => `${label} has given up without a fault`)
     }
-    if (isFounder === true || process.discoveredAt.size === 0) this.#checkFounding(process, others)
-    if (isFounder === true) return
-    const donors = others.filter((other) => other.hasEverJoined || other.isPastRelease || !other.isRunning)
+    if (isFounder || process.discoveredAt.size === 0) this.#checkFounding(process, others)
+    if (isFounder) return
+    const donors = others.filter((other) => other.hasEverJoined || !other.isRunning)
     if (truth.hasExactTiming)
       this.#check('founding', donors.length > 0, () => `${label} is no founder, and had no donor`)
     // Check that a donor knows about the joining peer, except in two cases. A peer that is shutting down doesn't emit
@@ -201,7 +201,7 @@ export class JoinModel implements SubModel {
     if (ranSince(endedAt) || process.livePeersAtStop.length > 0) return
     // Skip the time limit if `stop()` has a reason to be slow: a peer that is still joining waits for its seeds, and a
     // dispatcher waits for its calls.
-    if (!truth.hasExactTiming || process.joinedAt === Infinity || process.features.includes('calls')) {
+    if (!truth.hasExactTiming || process.joinedAt === Infinity || truth.world.features.includes('calls')) {
       return this.#check.excuse('lastStop')
     }
     const ms = truth.now - endedAt

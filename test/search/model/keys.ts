@@ -147,11 +147,10 @@ export class KeyModel implements SubModel {
   #checkHotKeys(observer: ProcessState, view: PeerSnapshot, owner: ProcessState): void {
     const truth = this.#truth
     const ids = view.keys.get(owner.name)
-    const isExcused = truth.isExemptFromRule('joinedHotKeys', observer)
     for (const { key, at, presentSince, maxBytes } of this.#keysOf(owner).values()) {
       if (at < truth.settledAt || presentSince >= truth.settledAt) continue
       const lacks = (): string => `${observer.label} lacks ${key} of ${owner.label}`
-      if (isExcused || observer.maySkipEntry(owner, key, maxBytes)) this.#check.excuse('joinedHotKeys')
+      if (observer.maySkipEntry(owner, key, maxBytes)) this.#check.excuse('joinedHotKeys')
       else this.#check('joinedHotKeys', ids?.has(key) === true, lacks)
     }
   }
@@ -172,7 +171,7 @@ export class KeyModel implements SubModel {
         if (isDue && view.keys.has(owner.name)) this.#compareKeys('lastKeys', observer, view, owner)
         else if (wasThere) this.#check.excuse('lastKeys')
       }
-      if (observer.listens && !observer.isFirstRelease) this.#checkHandlerCopies(observer, view)
+      if (observer.listens) this.#checkHandlerCopies(observer, view)
     }
   }
 
@@ -192,10 +191,7 @@ export class KeyModel implements SubModel {
       const isRight =
         id === write?.id || (id === undefined && write !== undefined && !isLiveEverywhere(this.#truth, write))
       const reads = (): string => `${observer.label} reads ${key} of ${owner.label} as ${id} instead of ${write?.id}`
-      // A relay skips keys that exceed its own size limits. Releases up to 1.4.0 never fetch those keys later, even if
-      // their owner returns.
-      const mayLack = observer.isPastRelease && observer.omissions.own.has('source')
-      if (isRight || id !== undefined || !(mayLack || observer.maySkipEntry(owner, key, write?.bytes ?? 0))) {
+      if (isRight || id !== undefined || !observer.maySkipEntry(owner, key, write?.bytes ?? 0)) {
         return this.#check(rule, isRight, reads)
       }
       const hasMet = rule === 'keysAgree' && this.#truth.isMembershipStable && (write?.at ?? 0) > settledAt

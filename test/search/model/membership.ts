@@ -47,9 +47,6 @@ export class MembershipModel implements SubModel {
     const areSettled = other === undefined && truth.startedBeforeRound(peer) && truth.startedBeforeRound(observer)
     const areUntouched = reach.wasUnaffected(peer, settledAt) && reach.wasUnaffected(observer, settledAt)
     if (!areSettled || !areUntouched || !peer.wasStopConfirmed) return this.#check.excuse(rule)
-    // Duplicate transfers from releases up to 1.6.0 can crowd out any peer's heartbeats on a low-bandwidth link.
-    const isCrowded = reach.hasThrottledLinks && truth.running().some(({ lacksPulls }) => lacksPulls)
-    if (peer.isRunning && isCrowded) return this.#check.excuse(rule)
     const report = `${observer.label} reports ${peer.label} as ${reason}`
     this.#check('falseDeath', !peer.isRunning, () => report)
     if (peer.end === 'stop') return this.#check('leave', reason === 'left', () => report)

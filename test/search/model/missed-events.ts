@@ -1,6 +1,6 @@
 import type { Fact, PeerSnapshot } from '../facts.js'
 import type { RuleChecker, Rule } from './rules.js'
-import { getOrCreate, type SubModel, type ProcessState, type RunGroundTruth } from './truth.js'
+import { getOrCreate, type SubModel, type ProcessState } from './truth.js'
 
 /**
  * Tracks the events that a receiver must either receive or report as missed. It covers one incarnation of one sender,
@@ -17,7 +17,6 @@ interface OutstandingEvents {
 
 /** Checks that a joined peer receives every later event from a running sender, or counts it in `events:missed`. */
 export class MissedEventModel implements SubModel {
-  readonly #truth: RunGroundTruth
   readonly #check: RuleChecker
   /** The outstanding events, by receiver and then by sender name. */
   readonly #outstandingEvents = new Map<ProcessState, Map<string, OutstandingEvents>>()
@@ -34,8 +33,7 @@ export class MissedEventModel implements SubModel {
    */
   readonly #possiblyDepartedPeers = new Map<ProcessState, Set<string>>()
 
-  constructor(truth: RunGroundTruth, check: RuleChecker) {
-    this.#truth = truth
+  constructor(check: RuleChecker) {
     this.#check = check
   }
 
@@ -98,14 +96,10 @@ export class MissedEventModel implements SubModel {
     const hasMet = (receiver.discoveredAt.get(sender.name) ?? -Infinity) > sender.startedAt
     if (hasMet && this.#possiblyDepartedPeers.get(receiver)?.has(sender.name) !== true) return 'eventCounted'
     // Peers compare their start times in whole milliseconds.
-    if (sender.startedAt < receiver.startedAt + 1) return 'olderSender'
-    // Peers on earlier releases don't publish their uptime, so with clock skew they can appear to have started before
-    // the receiver.
-    return sender.isPastRelease && this.#truth.hasClockSkew ? 'olderSender' : 'eventCounted'
+    return sender.startedAt < receiver.startedAt + 1 ? 'olderSender' : 'eventCounted'
   }
 
   #checkOutstandingEvents(receiver: ProcessState, sender: ProcessState, { unheard, missed }: OutstandingEvents): void {
-    if (this.#truth.isExemptFromRule('eventCounted', receiver)) return this.#check.excuse('eventCounted')
     for (const rule of new Set<Rule>(['eventCounted', ...unheard.values()])) {
       const ids = [...unheard].flatMap(([id, each]) => (each === rule || each === 'eventCounted' ? id : []))
       this.#check(

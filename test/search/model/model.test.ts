@@ -4,7 +4,7 @@ import { SearchModel } from './model.js'
 import { rules, type Rule } from './rules.js'
 import { features, type Command, type Step } from '../plan.js'
 import { run } from '../run.js'
-import { applyBugSwitches, getBugSwitchNames } from '../switches.js'
+import { applyBugSwitches } from '../switches.js'
 import { plainWorld } from '../fixtures/world.js'
 
 const world = plainWorld(features)
@@ -60,7 +60,7 @@ const steps: Step[] = [
 ]
 
 const right: Fact[] = []
-const { unchecked } = applyBugSwitches({ world, steps }, getBugSwitchNames(false))
+const { unchecked } = applyBugSwitches({ world, steps })
 await run({ world, steps }, { unchecked, trace: (fact) => right.push(fact) })
 right.sort((a, b) => a.at - b.at)
 
@@ -301,17 +301,6 @@ t.test("a counter's writer ID may be reused after its owner releases it, but not
     { at, by: 2, is: 'id:received', id, share: 3 },
   ]
   t.strictSame(broken([...right, ...afterDeath]), ['oneHolder'])
-})
-
-t.test('a rule that is waived for older releases still applies to current peers', async (t) => {
-  const isBlamed = (released: number): boolean => {
-    const model = new SearchModel({ ...world, excusedInReleases: ['joinedHotKeys'] }, true)
-    for (const fact of views('joined', 5, noKeysOf(0))(right)) {
-      model.onFact(fact.is === 'launched' ? { ...fact, isReleased: fact.by === released } : fact)
-    }
-    return model.findings.some(({ rule }) => rule === 'joinedHotKeys')
-  }
-  t.strictSame([isBlamed(1), isBlamed(5)], [true, false])
 })
 
 t.test('the checks for a long-lasting network fault are skipped if another fault overlaps it', async (t) => {

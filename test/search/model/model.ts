@@ -39,17 +39,11 @@ export class SearchModel {
     this.#calls = new CallModel(truth, this.#check)
     this.#catchUp = new CatchUpModel(truth, this.#check)
     this.#subModels = [
-      ...[
-        MembershipModel,
-        JoinModel,
-        LimitsAndErrorsModel,
-        KeyModel,
-        EventModel,
-        MissedEventModel,
-        PresenceModel,
-        CounterModel,
-        SustainedFaultModel,
-      ].map((Kind) => new Kind(truth, this.#check)),
+      ...[MembershipModel, JoinModel, LimitsAndErrorsModel, KeyModel, EventModel].map(
+        (Kind) => new Kind(truth, this.#check),
+      ),
+      new MissedEventModel(this.#check),
+      ...[PresenceModel, CounterModel, SustainedFaultModel].map((Kind) => new Kind(truth, this.#check)),
       this.#calls,
       this.#catchUp,
       new RegisterModel(truth, this.#check, 'maps'),

@@ -19,7 +19,7 @@ export class PresenceModel implements SubModel {
   onFact(fact: Fact, process: ProcessState): void {
     if (fact.is === 'tracked') this.#trackedAtById.set(fact.id, fact.at)
     if (fact.is === 'untracked') this.#trackedAtById.delete(fact.id)
-    if (fact.is === 'joined' && process.features.includes('presence')) this.#checkJoin(process, fact)
+    if (fact.is === 'joined' && this.#truth.world.features.includes('presence')) this.#checkJoin(process, fact)
     if (fact.is !== 'entered' && fact.is !== 'left') return
     const { is, id, peer } = fact
     const copy = getOrCreate(this.#listsFromHandlers, process, () => new Set())
@@ -58,11 +58,11 @@ export class PresenceModel implements SubModel {
   }
 
   onSettled(views: ReadonlyMap<ProcessState, PeerSnapshot>): void {
+    if (!this.#truth.world.features.includes('presence')) return
     const expected = new Set(
       [...this.#trackedAtById.keys()].filter((id) => findValueWriter(this.#truth, id)?.isRunning),
     )
     for (const [process, view] of views) {
-      if (!process.features.includes('presence')) continue
       const listed = view.presence.map(([id]) => id)
       const reported = [...(this.#listsFromHandlers.get(process) ?? [])]
       for (const [rule, ids] of [

@@ -1,9 +1,9 @@
 import type { FactOf } from '../facts.js'
-import type { defaultLimits, Feature, Limits } from '../plan.js'
+import type { defaultLimits, Limits } from '../plan.js'
 
 /** The maximum number of bytes that the library adds to a key. `valueOverheadBytes` is the maximum for a value. */
 const keyOverheadBytes = 16
-const valueOverheadBytes = 310
+const valueOverheadBytes = 16
 
 /** What actually happened to one process, as opposed to what other peers believe about it. */
 export class ProcessState {
@@ -11,11 +11,6 @@ export class ProcessState {
   readonly name: string
   readonly limits: Limits
   readonly listens: boolean
-  readonly features: readonly Feature[]
-  readonly isFirstRelease: boolean
-  readonly isEarlyRelease: boolean
-  readonly lacksPulls: boolean
-  readonly isPastRelease: boolean
   /** `startedAt`, `joinedAt` and `endedAt` refer to the current incarnation. */
   startedAt = Infinity
   joinedAt = Infinity
@@ -63,16 +58,11 @@ export class ProcessState {
    */
   readonly omissions = { own: new Set<string>(), others: new Set<string>() }
 
-  constructor({ by, name, limits, listens, features, ...release }: FactOf<'launched'>) {
+  constructor({ by, name, limits, listens }: FactOf<'launched'>) {
     this.number = by
     this.name = name
     this.limits = limits
     this.listens = listens
-    this.features = features
-    this.isFirstRelease = release.isFirstRelease
-    this.isEarlyRelease = release.isEarlyRelease
-    this.lacksPulls = release.lacksPulls
-    this.isPastRelease = release.isReleased
   }
 
   get isRunning(): boolean {

@@ -61,10 +61,6 @@ export class Reachability {
     return this.#faults.every(({ until }) => until <= at + maxReconnectMs * this.#slowness)
   }
 
-  get hasThrottledLinks(): boolean {
-    return this.#bandwidths.size > 0
-  }
-
   bandwidthOf({ name }: NamedMachine): Bandwidth {
     return this.#bandwidths.get(name) ?? {}
   }

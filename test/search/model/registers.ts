@@ -70,7 +70,7 @@ export class RegisterModel implements SubModel {
   }
 
   onFact(fact: Fact, process: ProcessState): void {
-    if (!process.features.includes(this.#space)) return
+    if (!this.#truth.world.features.includes(this.#space)) return
     if (fact.is === 'stopping') this.#lastViews.set(process, fact.view)
     if (fact.is === 'stopped') this.#checkStop(process, fact.view)
     if (fact.is === 'joined') this.#checkJoin(process, fact)
@@ -141,7 +141,8 @@ export class RegisterModel implements SubModel {
   }
 
   onSettled(allViews: ReadonlyMap<ProcessState, PeerSnapshot>): void {
-    const views = [...allViews].filter(([{ features }]) => features.includes(this.#space))
+    if (!this.#truth.world.features.includes(this.#space)) return
+    const views = [...allViews]
     const [first] = views
     if (first === undefined) return
     for (const [process, view] of views) this.#checkView(process, view)
@@ -286,21 +287,13 @@ export class RegisterModel implements SubModel {
     const ends = [...(winner === undefined ? [] : [winner]), ...writes].filter(
       (end) => end.order < other.order && this.#isAbsent(end),
     )
-    // The current release reserves the timestamps just after a deletion for `setDefault` writes, but earlier releases
-    // don't. A write from an earlier release therefore only wins over such a default if its wall-clock time is later.
-    const isAbove = (end: Write): boolean =>
-      write.writer.isPastRelease ? this.#isLaterByClock(write, end) : this.#isLater(write, end, winner)
-    return ends.every((end) => end !== write && isAbove(end))
+    return ends.every((end) => end !== write && this.#isLater(write, end, winner))
   }
 
   #isLater(write: Write, other: Write, winner: Write | undefined): boolean {
     if (write === winner) return false
     if (write.writer === other.writer) return write.order > other.order
     if (write.over !== undefined && write.over === other.id) return true
-    return this.#isLaterByClock(write, other)
-  }
-
-  #isLaterByClock(write: Write, other: Write): boolean {
     return !this.#truth.hasClockSkew && write.at > other.at + clockToleranceMs
   }
 

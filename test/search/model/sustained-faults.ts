@@ -115,7 +115,7 @@ export class SustainedFaultModel implements SubModel {
     const { at, id, bytes } = fact
     const [space, key, ms] =
       fact.is === 'set' ? [fact.space, fact.key, fact.ttlMs] : (['events', '', fact.durationMs] as const)
-    if (!observer.features.includes(space) || !this.#hasHadTimeToConverge(at)) return
+    if (!this.#hasHadTimeToConverge(at)) return
     if (!isLiveEverywhere(this.#truth, { at, expiresAt: at + ms })) return
     const heard = this.#received.get(observer)
     const ids = space === 'maps' ? view.maps : view.keys.get(writer.name)

@@ -5,7 +5,6 @@ import { idsPerProcess } from '../values.js'
 import { DataHolders } from './holders.js'
 import { ProcessState } from './process.js'
 import { Reachability } from './reachability.js'
-import type { Rule } from './rules.js'
 
 export type { ProcessState }
 
@@ -83,11 +82,6 @@ export class RunGroundTruth {
   /** The longest time that any peer might have been disconnected since the last `settle` step. */
   get maxDisconnectedMs(): number {
     return Math.max(0, this.now - this.#firstDisconnectAt)
-  }
-
-  /** Whether a process runs a release that is known to violate a rule. */
-  isExemptFromRule(rule: Rule, { isPastRelease }: ProcessState): boolean {
-    return isPastRelease && this.world.excusedInReleases?.includes(rule) === true
   }
 
   running(): ProcessState[] {
@@ -178,9 +172,8 @@ export class RunGroundTruth {
     process.joinedAt = process.endedAt = process.portClosedAt = Infinity
     process.end = undefined
     this.isMembershipStable = false
-    // The initial sync might be incomplete, so treat these cases as faults: no seed peer is running, or a peer runs
-    // release 1.0.0, which doesn't tell joining peers which data to wait for.
-    if (process.seeds.length === 0 || this.running().some(({ isFirstRelease }) => isFirstRelease)) this.#onFault()
+    // If no seed peer is running, the initial sync might be incomplete, so treat that as a fault.
+    if (process.seeds.length === 0) this.#onFault()
   }
 
   #onEnded(process: ProcessState, end: ProcessState['end']): void {
@@ -192,16 +185,12 @@ export class RunGroundTruth {
     const running = this.running()
     const joining = running.filter(({ joinedAt }) => joinedAt === Infinity)
     if (joining.some(({ seeds }) => end !== 'stop' || seeds.includes(process))) this.#onFault()
-    if (!running.some((each) => this.holders.isFullySynced(each) && this.#supportsAllFeatures(each))) {
+    if (!running.some((each) => this.holders.isFullySynced(each))) {
       this.hadNoSyncedProcess = true
       this.#onFault()
     }
     if (end === 'stop') process.hasHandedOff = this.isFaultFree && hadJoined
     else this.#invalidateHandoffs()
-  }
-
-  #supportsAllFeatures({ features }: ProcessState): boolean {
-    return features.length === this.world.features.length
   }
 
   #onFault(): void {
@@ -222,7 +211,7 @@ export class RunGroundTruth {
     this.#invalidateHandoffs()
     this.settledAt = this.now
     this.isFaultFree = this.isMembershipStable = running.length > 0
-    this.hadNoSyncedProcess = !running.some((each) => this.#supportsAllFeatures(each))
+    this.hadNoSyncedProcess = running.length === 0
     this.#firstDisconnectAt = Infinity
   }
 }
