@@ -21,11 +21,6 @@ const log = createDebug('telepathine:apps')
 export const storedVersionsKeyPrefix = 'apps:stored:'
 export const runHistoryKeyPrefix = 'apps:ran:'
 
-/**
- * If no peer has advertised a version for this long, it is also requested from hosts that don't advertise it. A host on
- * an older release can have a version without advertising it.
- */
-const anyHostFallbackDelayMs = 1_000
 /** A download fails if no peer has advertised the version for this long. */
 const missingVersionTimeoutMs = 5_000
 /** Timeout for fetching manifests from other peers. */
@@ -207,8 +202,7 @@ export class VersionCatalog {
     const asked = await Promise.all(
       [...hashes].slice(0, 64).map((hash) => {
         const holders = this.#peersWithVersion(folder, hash)
-        const peers = holders.length > 0 ? holders : distribution.hosts()
-        return distribution.manifest(hash, peers, 0, timeout.signal).catch(() => undefined)
+        return distribution.manifest(hash, holders, 0, timeout.signal).catch(() => undefined)
       }),
     )
     cancel()
@@ -257,17 +251,13 @@ export class VersionCatalog {
    * {@link VersionMissingError} once no peer has advertised the version for `missingVersionTimeoutMs`.
    */
   #createDownloadPeerFinder(folder: string, hash: string): () => readonly string[] {
-    const { clock, distribution } = this.#deps
+    const { clock } = this.#deps
     let seenAt = clock.now()
-    let rotation = 0
     return () => {
       const holders = this.#peersWithVersion(folder, hash)
       if (holders.length > 0) seenAt = clock.now()
-      const waitedMs = clock.now() - seenAt
-      if (waitedMs > missingVersionTimeoutMs) throw new VersionMissingError()
-      if (waitedMs < anyHostFallbackDelayMs) return holders
-      rotation++
-      return distribution.hosts().filter((_, index) => (index + rotation) % 8 === 0)
+      else if (clock.now() - seenAt > missingVersionTimeoutMs) throw new VersionMissingError()
+      return holders
     }
   }
 

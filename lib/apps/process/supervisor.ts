@@ -436,8 +436,8 @@ export class AppSupervisor {
   }
 
   /**
-   * Updates the `holds` field of the published status while the app is stopped. Peers on earlier releases rely on that
-   * field to find out which peers they can download a version from.
+   * Updates the `holds` field of the published status while the app is stopped. Other peers need that field to find the
+   * requested version, because they read only the start of the list of stored versions.
    */
   #publishStoredHash(): void {
     const holds = this.#getStoredManifestHash()

@@ -24,7 +24,7 @@ export interface Want {
   readonly version: number | undefined
   /**
    * Set if the app was accepting tasks when the command was issued. A restarting or joining peer has no other way to
-   * know this. Ignored by telepathine 1.3.0 and earlier.
+   * know this.
    */
   readonly replacesWorker?: true
 }

@@ -28,7 +28,6 @@ export interface StoredCommand {
   readonly isProven: boolean
   /**
    * The highest versions of the app that have run, in descending order. This history is kept when the command changes.
-   * Earlier releases ignore this field.
    */
   readonly ran: readonly VersionRef[]
 }
@@ -37,8 +36,7 @@ export interface StoredCommand {
  * Persists the latest command for each app in a file, because shared state is lost if all peers are down at the same
  * time. A corrupt file is treated as empty.
  *
- * The file contains an array whose first entry identifies the format. Earlier releases skip that entry, because it has
- * no `app` field.
+ * The file contains an array whose first entry identifies the format.
  */
 export class CommandStore {
   readonly #path: string
@@ -74,8 +72,7 @@ export class CommandStore {
       if (!isAppName(app) || !read) continue
       const known = this.#commands.get(app)
       const latest = known && !isNewerCommand(read, known.want) ? known : { want: read, isProven: isProven === true }
-      // Files written by earlier releases have no `ran` list, so use the command's own version if it has started
-      // successfully.
+      // A stored command may lack the `ran` list. If so, use the command's own version if it has started successfully.
       const proven = isProven === true ? [{ hash: read.hash, version: read.version ?? 0 }] : []
       this.#commands.set(app, { ...latest, ran: parseVersions(ran ?? proven).slice(0, maxRunHistory) })
     }

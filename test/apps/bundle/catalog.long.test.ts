@@ -5,9 +5,10 @@ import t, { type Test } from 'tap'
 import { AppHost, type AppHostOptions, type Standing } from '../../../lib/apps/index.js'
 import { rankPeers } from '../../../lib/apps/rollout/app-state.js'
 import { Telepathine } from '../../../lib/index.js'
+import { parseAddress } from '../../../lib/net/address/address.js'
 import { Dispatcher } from '../../../lib/work/index.js'
 import { fileTimeoutMs } from '../../fixtures/limits.js'
-import { mixedClusterReleases, buildCurrentPackage, releasedPackage } from '../../fixtures/release.js'
+import { previousRelease, buildCurrentPackage, releasedPackage } from '../../fixtures/release.js'
 import { childEnv } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
 import { tempFolder } from '../fixtures/archive.js'
@@ -21,6 +22,13 @@ const app = 'zoo/w'
 const keys = deployKeys()
 const trusting = { deployKeys: [keys.publicKey] }
 const main = join(await buildCurrentPackage(t), 'dist/lib/cli/main.js')
+const lib = join(await releasedPackage(), 'dist/lib')
+const current = { Telepathine, AppHost, Dispatcher }
+const old = {
+  ...(await import(join(lib, 'index.js'))),
+  ...(await import(join(lib, 'apps/index.js'))),
+  ...(await import(join(lib, 'work/index.js'))),
+} as typeof current
 const good = (tag: string): string => `process.on('message', () => process.send('${tag}'))`
 const broken = (tag: string): string => `throw new Error('${tag}')`
 const isRunning = ({ state }: Standing): boolean => state === 'running'
@@ -202,13 +210,9 @@ t.test("a host retries publishing an app's desired state and status after peer.s
   t.equal(b.host.app(app)?.want.order, given)
 })
 
-for (const { version, commit } of mixedClusterReleases) {
-  t.test(`hosts of release ${version} exchange deploys with current hosts in both directions`, async (t) => {
-    const lib = join(await releasedPackage(commit), 'dist/lib')
-    const old = {
-      ...((await import(join(lib, 'index.js'))) as { Telepathine: typeof Telepathine }),
-      ...((await import(join(lib, 'apps/index.js'))) as { AppHost: typeof AppHost }),
-    }
+t.test(
+  `hosts of release ${previousRelease.version} exchange deploys with current hosts in both directions`,
+  async (t) => {
     const a = await hosted(t, trusting)
     const folder = await tempFolder(t)
     const peer = await new old.Telepathine(0, [a.peer.name]).start().ready()
@@ -232,8 +236,63 @@ for (const { version, commit } of mixedClusterReleases) {
       const hash = await deployed(receiver.host, source, 'zoo', number, keys.privateKey)
       await t.resolves(settled([chosen], name, receiver.host.run(name, { hash, peers: 1 }), isRunning))
     }
-  })
-}
+  },
+)
+
+t.test(
+  `hosts are upgraded from ${previousRelease.version} and rolled back without losing a call or a version`,
+  async (t) => {
+    const caller = await new old.Telepathine(0).start().ready()
+    t.teardown(() => caller.stop())
+    const work = new old.Dispatcher(caller)
+    const start = async (library: typeof current, folder: string, port = 0) => {
+      const peer = new library.Telepathine(port, [caller.name])
+      const host = await new library.AppHost(peer, { ...trusting, data: folder }).start()
+      t.teardown(() => end({ peer, host, folder }))
+      // The peer hasn't started yet, so these versions can only come from the disk.
+      const stored = host.versions('zoo')
+      await peer.start().joined()
+      return { peer, host, folder, stored }
+    }
+    const hosts = await Promise.all([0, 1, 2].map(async () => start(old, await tempFolder(t))))
+    let version = 0
+    const deployFrom = async (receiver: Hosted): Promise<void> => {
+      await until(() => hosts.every(({ peer }) => peer.livePeers().length === hosts.length))
+      const program = `process.on('message', (n) => setTimeout(() => process.send([n, ${version + 1}]), 20))`
+      await settled(hosts, app, await order(t, receiver, ++version, program), isRunning)
+    }
+    await deployFrom(hosts[0]!)
+    await work.waitFor(`apps/${app}`, { count: hosts.length })
+
+    const failures: unknown[] = []
+    const traffic = { isOn: true, sent: 0 }
+    t.teardown(() => void (traffic.isOn = false))
+    const callers = Array.from({ length: 4 }, async () => {
+      while (traffic.isOn && failures.length === 0) {
+        const n = traffic.sent++
+        const response = await work.request(`apps/${app}`, n).catch((error: unknown) => error)
+        if (!Array.isArray(response) || response[0] !== n) failures.push(response)
+      }
+    })
+    for (const library of [current, old]) {
+      for (const [i, before] of hosts.entries()) {
+        const [stored, { port }, sent] = [before.host.versions('zoo'), parseAddress(before.peer.name), traffic.sent]
+        await end(before)
+        const after = (hosts[i] = await start(library, before.folder, port))
+        t.strictSame(after.stored, stored, 'the stored versions are intact')
+        await until(() => after.host.app(app)?.peers[after.peer.name]?.state === 'running')
+        await work.waitFor(`apps/${app}`, { count: hosts.length })
+        t.strictSame(await work.request(`apps/${app}`, -1, { target: after.peer.name }), [-1, version])
+        t.ok(traffic.sent > sent, 'calls were made during the replacement')
+        // Deploy while the cluster is mixed, so that each release has to open a version that the other one stored.
+        if (i === 1) await deployFrom(after)
+      }
+    }
+    traffic.isOn = false
+    await Promise.all(callers)
+    t.strictSame(failures, [])
+  },
+)
 
 for (const [name, folder] of Object.entries({ dist: 'dist', src: 'dist/src' })) {
   t.test(`the start command warns about the build directory ${folder}, and suggests --no-trial`, async (t) => {

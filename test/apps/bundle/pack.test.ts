@@ -11,7 +11,7 @@ import { packApp } from '../../../lib/apps/bundle/pack.js'
 import { unpack } from '../../../lib/apps/bundle/unpack.js'
 import { deployApp } from '../../../lib/apps/rollout/deploy.js'
 import { long } from '../../fixtures/long.js'
-import { mixedClusterReleases, releasedModule } from '../../fixtures/release.js'
+import { previousRelease, releasedPackage } from '../../fixtures/release.js'
 import { tempFolder } from '../fixtures/archive.js'
 import { isWindows } from '../../fixtures/platform.js'
 
@@ -203,15 +203,15 @@ t.test('packs and unpacks files with unusual names', { skip: process.platform !=
   t.equal((await roundTrip(t, folder)).packed.files, portable.length + local.length + 1)
 })
 
-for (const { version, commit } of mixedClusterReleases) {
-  long(`release ${version} can unpack an archive with unusual but portable file names`, async (t) => {
-    const before = await releasedModule<{ unpack: typeof unpack }>(commit, 'apps', 'unpack.js')
-    const folder = await tempFolder(t)
-    await write(folder, Object.fromEntries([...portable, 'worker.js'].map((name) => [name, name])))
-    const { to, read } = await roundTrip(t, folder, before.unpack)
-    for (const name of portable) t.equal(await read(name), name, to)
-  })
-}
+long(`release ${previousRelease.version} can unpack an archive with unusual but portable file names`, async (t) => {
+  const before = (await import(join(await releasedPackage(), 'dist/lib/apps/bundle/unpack.js'))) as {
+    unpack: typeof unpack
+  }
+  const folder = await tempFolder(t)
+  await write(folder, Object.fromEntries([...portable, 'worker.js'].map((name) => [name, name])))
+  const { to, read } = await roundTrip(t, folder, before.unpack)
+  for (const name of portable) t.equal(await read(name), name, to)
+})
 
 t.test("reports which file can't be packed", async (t) => {
   const folder = await tempFolder(t)

@@ -1,12 +1,12 @@
 import { existsSync } from 'node:fs'
-import { cp, readdir, readFile, rename, stat, utimes } from 'node:fs/promises'
+import { readdir, readFile, stat, utimes } from 'node:fs/promises'
 import { join } from 'node:path'
 import { useFakeTimers } from 'sinon'
 import t, { type Test } from 'tap'
 import { ManifestVerifier } from '../../../lib/apps/bundle/manifest.js'
 import { VersionStore } from '../../../lib/apps/bundle/version-store.js'
 import { fileTimeoutMs } from '../../fixtures/limits.js'
-import { releasedModule, releasedPackage, releases } from '../../fixtures/release.js'
+import { releasedPackage } from '../../fixtures/release.js'
 import { Script, scriptFile, projectRoot } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
 import { tempFolder } from '../fixtures/archive.js'
@@ -17,28 +17,24 @@ t.setTimeout(fileTimeoutMs)
 
 const keys = deployKeys()
 const trust = new ManifestVerifier([keys.publicKey], 'telepathine')
-const withSockets = releases.find(({ version }) => version === '1.5.0')!.commit
-const sources = {
-  ours: `${projectRoot}/lib/apps/bundle/store-claims.ts`,
-  released: `${await releasedPackage(withSockets)}/dist/lib/apps/bundle/tenancy.js`,
+const released = (await import(join(await releasedPackage(), 'dist/lib/apps/bundle/version-store.js'))) as {
+  VersionStore: typeof VersionStore
 }
-const onLinux = { skip: process.platform !== 'linux' }
 
 /**
  * Starts a process that claims an archive in the store, and leaves a partially written temporary file. `held()` reports
  * whether each of the two files still exists.
  */
-async function hostIn(t: Test, store: string, source: string) {
+async function hostIn(t: Test, store: string) {
   await sweep(store)
   const file = await scriptFile(
     t,
     `import { writeFileSync } from 'node:fs'
-    import * as source from '${source}'
-    // Release 1.5.0 has other internal names.
-    const claims = new (source.StoreClaims ?? source.Tenancy)(process.argv[2])
+    import { StoreClaims } from '${projectRoot}/lib/apps/bundle/store-claims.ts'
+    const claims = new StoreClaims(process.argv[2])
     await claims.claim('abc')
     writeFileSync(process.argv[2] + '/archives/abc.tgz', 'whole')
-    const { path } = await (claims.createTempPath?.() ?? claims.aside())
+    const { path } = await claims.createTempPath()
     writeFileSync(path, 'half')
     console.log(path)
     process.stdin.on('data', () => process.exit())`,
@@ -67,7 +63,7 @@ function age(folder: string, hours: number): Promise<void> {
 
 t.test('removes the files of a killed host after a day', async (t) => {
   const store = await tempFolder(t)
-  const { folder, held, kill } = await hostIn(t, store, sources.ours)
+  const { folder, held, kill } = await hostIn(t, store)
   await kill()
   await age(folder, 23)
   await sweep(store)
@@ -79,39 +75,13 @@ t.test('removes the files of a killed host after a day', async (t) => {
 
 t.test('if a host calls process.exit(), the next host to start removes its files', async (t) => {
   const store = await tempFolder(t)
-  const { held, exit } = await hostIn(t, store, sources.ours)
+  const { held, exit } = await hostIn(t, store)
   await exit()
   await sweep(store)
   t.strictSame(held(), [false, false])
 })
 
-for (const name of ['short', 'long'.repeat(40)]) {
-  const where = `with a directory name of ${name.length} characters`
-
-  t.test(`keeps the files of an idle 1.5.0 host while it is running, ${where}`, onLinux, async (t) => {
-    const store = join(await tempFolder(t), name)
-    const { folder, held, kill } = await hostIn(t, store, sources.released)
-    await age(folder, 25)
-    await sweep(store)
-    t.strictSame([...held(), existsSync(join(folder, 'live'))], [true, true, true])
-    await kill()
-    await sweep(store)
-    t.strictSame(held(), [false, false])
-  })
-
-  t.test(`removes a stale 1.5.0 socket file after a reboot, ${where}`, onLinux, async (t) => {
-    const store = join(await tempFolder(t), name)
-    const { folder, kill } = await hostIn(t, store, sources.released)
-    await kill()
-    // Simulates a reboot, because the directory name starts with a hash of the boot ID.
-    await rename(folder, join(store, 'hosts', '00000000-000000000000'))
-    await sweep(store)
-    await t.resolves(cp(store, await tempFolder(t), { recursive: true }))
-  })
-}
-
-t.test('an idle host keeps its files when a host of this release or of 1.5.0 starts days later', async (t) => {
-  const released = await releasedModule<{ Store: typeof VersionStore }>(withSockets, 'apps', 'store.js')
+t.test('an idle host keeps its files when a host of this release or of 1.9.0 starts days later', async (t) => {
   const { signed, archive } = await signedApp(t, { 'w.js': '// 1' }, 'zoo', 1, keys.privateKey)
   const folder = await tempFolder(t)
   const clock = useFakeTimers({ now: Date.now(), toFake: ['Date', 'setTimeout', 'clearTimeout'] })
@@ -122,7 +92,7 @@ t.test('an idle host keeps its files when a host of this release or of 1.5.0 sta
   await receiver.write(archive)
   await receiver.finish()
   const [id = ''] = await readdir(join(folder, 'hosts'))
-  for (const Starting of [released.Store, VersionStore]) {
+  for (const Starting of [released.VersionStore, VersionStore]) {
     clock.setSystemTime(clock.now + 48 * 3_600_000)
     clock.tick(600_000)
     await until(async () => (await stat(join(folder, 'hosts', id))).mtimeMs > clock.now - 600_000)
@@ -132,15 +102,9 @@ t.test('an idle host keeps its files when a host of this release or of 1.5.0 sta
   await store.close()
 })
 
-t.test("a 1.4.0 host and a current host can share a store, even if one starts during the other's deploy", async (t) => {
-  const { commit } = releases.find(({ version }) => version === '1.4.0')!
-  const released = await releasedModule<{ Store: typeof VersionStore }>(commit, 'apps', 'store.js')
+t.test("a 1.9.0 host and a current host can share a store, even if one starts during the other's deploy", async (t) => {
   const { signed, archive } = await signedApp(t, { 'w.js': '// 1' }, 'zoo', 1, keys.privateKey)
-  const check = async (
-    Storing: typeof VersionStore,
-    Starting: typeof VersionStore,
-    startsAgain: boolean,
-  ): Promise<void> => {
+  const check = async (Storing: typeof VersionStore, Starting: typeof VersionStore): Promise<void> => {
     const folder = await tempFolder(t)
     const start = (): Promise<void> => new Starting(folder, trust, () => false).open()
     const store = new Storing(folder, trust, () => false)
@@ -149,11 +113,11 @@ t.test("a 1.4.0 host and a current host can share a store, even if one starts du
     await receiver.write(archive)
     await start()
     await receiver.finish()
-    if (startsAgain) await start()
+    await start()
     const tree = await store.ensureUnpacked(version.manifest)
     await store.save(version)
     t.equal(await readFile(join(tree, 'w.js'), 'utf8'), '// 1')
   }
-  await check(VersionStore, released.Store, true)
-  await check(released.Store, VersionStore, false)
+  await check(VersionStore, released.VersionStore)
+  await check(released.VersionStore, VersionStore)
 })

@@ -1,4 +1,4 @@
-import { cp, mkdir, readdir, readFile, utimes, writeFile } from 'node:fs/promises'
+import { cp, mkdir, readdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { useFakeTimers } from 'sinon'
 import t, { type Test } from 'tap'
@@ -107,8 +107,6 @@ t.test('open() removes files left by a crash, but keeps archives that a manifest
   await store.save(kept)
   await received(store, await app(t, 2))
   await store.close()
-  await writeFile(join(folder, 'incoming', 'half'), 'x')
-  await utimes(join(folder, 'incoming', 'half'), 1, 1)
   await mkdir(join(folder, 'manifests', 'zoo', 'folder.json'))
   await writeFile(join(folder, 'manifests', 'stray'), 'x')
   await writeFile(join(folder, 'manifests', 'zoo', '7.json'), '{"text":"{')
@@ -121,7 +119,6 @@ t.test('open() removes files left by a crash, but keeps archives that a manifest
     [kept.hash],
   )
   t.strictSame(await readdir(join(folder, 'archives')), [`${kept.manifest.sha256}.tgz`])
-  t.strictSame(await readdir(join(folder, 'incoming')), [])
 })
 
 t.test('hosts that share a directory can start and store the same version concurrently', async (t) => {
