@@ -96,12 +96,8 @@ export class AgentConnection implements BatchTarget {
   readonly #handlers: AgentConnectionHandlers
   readonly #decoder = new FrameDecoder(maxFrameBytes, (frame) => this.#handleFrame(frame))
   readonly #connectedAt = new Date()
-  readonly #socketdir: string | undefined
-  /**
-   * The file from which the agent can work out how many messages it missed if the server dies. Undefined if the agent's
-   * release doesn't support this.
-   */
-  #countFile: MessageCountFile | undefined
+  /** The file from which the agent can work out how many messages it missed if the server dies. */
+  readonly #countFile: MessageCountFile
   #pid = 0
   #hasJoined = false
   #protocolError: string | undefined
@@ -139,7 +135,7 @@ export class AgentConnection implements BatchTarget {
   #isClosing = false
 
   constructor(socket: Socket, channel: string, socketdir: string | undefined, handlers: AgentConnectionHandlers) {
-    this.#socketdir = socketdir
+    this.#countFile = new MessageCountFile(socketdir, this.uuid)
     this.#socket = socket
     this.channel = channel
     this.#handlers = handlers
@@ -206,15 +202,15 @@ export class AgentConnection implements BatchTarget {
   }
 
   destroy(): void {
-    if (this.#unflushedMessages > 0) this.#countFile?.write(this.#totalMessages)
-    this.#countFile?.close({ isNeeded: this.#unflushedMessages > 0 })
+    if (this.#unflushedMessages > 0) this.#countFile.write(this.#totalMessages)
+    this.#countFile.close({ isNeeded: this.#unflushedMessages > 0 })
     this.#socket.destroy()
   }
 
   #countOutgoing(messages: number): void {
     this.#totalMessages += messages
     this.#unflushedMessages += messages
-    if (this.#socket.writableLength > 0 || this.#unreportedMissedCount > 0) this.#countFile?.write(this.#totalMessages)
+    if (this.#socket.writableLength > 0 || this.#unreportedMissedCount > 0) this.#countFile.write(this.#totalMessages)
   }
 
   /** Sends a frame, or disconnects an agent that keeps sending requests without reading the responses. */
@@ -299,7 +295,6 @@ export class AgentConnection implements BatchTarget {
     }
     this.#hasJoined = true
     this.#pid = typeof hello['pid'] === 'number' ? hello['pid'] : 0
-    if (hello['readsTally'] === true) this.#countFile = new MessageCountFile(this.#socketdir, this.uuid)
     clearTimeout(this.#timer)
     this.#timer = setTimeout(() => this.#markStalled(), stallTimeoutMs)
     this.#send(encodeHandshake(frameKinds.welcome, { protocol, uuid: this.uuid }))
@@ -352,7 +347,7 @@ export class AgentConnection implements BatchTarget {
 
   #handleClose(): void {
     clearTimeout(this.#timer)
-    this.#countFile?.close({ isNeeded: false })
+    this.#countFile.close({ isNeeded: false })
     this.#releasePendingBatches()
     this.#handlers.onClose(this)
   }

@@ -150,9 +150,9 @@ t.test('ignores invalid messages from a peer, and never forwards them to the con
   const [A, B, control] = [await on(t, one, 'A'), await on(t, two, 'A'), await on(t, two, 'control')]
   const peer = await new Telepathine(0, [one.address ?? ''], { cluster: 'netcluster' }).start().ready()
   t.teardown(() => peer.stop())
-  const none = [null, 7, {}, { id: 1, since: 2 }, { id: 'x', since: NaN }]
+  const none = [null, 7, {}, { id: 1 }]
   for (const session of none) peer.set('netcluster:session', session)
-  peer.set('netcluster:session', { id: 'hostile', since: Date.now() + 1e9 })
+  peer.set('netcluster:session', { id: 'hostile' })
   const { encodeFrames } = await import('../../../lib/netcluster/server/message-batch.js')
   const { encodeHeader } = await import('../../../lib/netcluster/packet.js')
   const request = Buffer.concat([encodeHeader('control', 'nc-control-showconfig', false), Buffer.of(0xc0)])
@@ -165,7 +165,7 @@ t.test('ignores invalid messages from a peer, and never forwards them to the con
     ...[request, nowhere, undecodable].map((frame) => Buffer.concat(encodeFrames([frame]))),
   ])
     peer.say('netcluster:batch', batch)
-  peer.say('netcluster:welcome', { id: 7 })
+  peer.set('netcluster:welcomed:x', { id: 7 })
   const last = Buffer.concat([encodeHeader('A', 'last', false), Buffer.of(0xc0)])
   const warnings: Error[] = []
   B.agent.events.on('error', (error) => warnings.push(error))
@@ -258,17 +258,21 @@ t.test("an overloaded server retries its welcome message, and reports messages i
     return false
   }
   let welcomes = 0
-  interceptSay(t, 'netcluster:welcome', () => ++welcomes > 0 && overload())
-  // Simulates a 1.1.0 server, which needs to receive the `netcluster:welcome` event when it joins.
-  const old = await new Telepathine(0, [one.address ?? ''], { cluster: 'netcluster' }).start().ready()
-  t.teardown(() => old.stop())
+  const set = Reflect.get(Telepathine.prototype, 'set')
+  t.teardown(() => void (Telepathine.prototype.set = set))
+  Telepathine.prototype.set = function (key, ...rest) {
+    if (key.startsWith('netcluster:welcomed:') && ++welcomes > 0) overload()
+    return set.call(this, key, ...rest)
+  }
+  const other = await new Telepathine(0, [one.address ?? ''], { cluster: 'netcluster' }).start().ready()
+  t.teardown(() => other.stop())
   const welcomed: unknown[] = []
-  old.hear('netcluster:welcome', (id) => welcomed.push(id))
-  old.set('netcluster:session', { id: 'old', since: Date.now() })
+  other.know('netcluster:welcomed:*', (_, welcome) => welcomed.push(welcome))
+  other.set('netcluster:session', { id: 'other' })
   await until(() => welcomes > 0)
   isOverloaded = false
   await until(() => welcomed.length > 0)
-  t.strictSame(welcomed, ['old'])
+  t.strictSame(welcomed, [['other', 0]])
 
   const { agent } = await on(t, one, 'A')
   interceptSay(t, 'netcluster:batch', overload)

@@ -7,10 +7,10 @@ import { seededRandom, shuffle } from '../../../lib/common/pure/random.js'
 import type * as netcluster from '../../../lib/netcluster/index.js'
 import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { Program } from '../../fixtures/program.js'
-import { mixedClusterReleases, buildCurrentPackage, releasedPackage } from '../../fixtures/release.js'
+import { buildCurrentPackage, previousRelease, releasedPackage } from '../../fixtures/release.js'
 import { freePorts } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
-import { socketFolder, TestAgent } from '../fixtures/channels.js'
+import { socketFolder } from '../fixtures/channels.js'
 
 const present = await buildCurrentPackage(t)
 const run = await Program.of(t, join(import.meta.dirname, '../fixtures/part.ts'))
@@ -141,45 +141,81 @@ for (const signal of ['SIGTERM', 'SIGKILL'] as const) {
   })
 }
 
-for (const { version, commit } of mixedClusterReleases) {
-  void t.test(`exchanges messages with agents and servers from release ${version}`, async (t) => {
-    const folders = [await releasedPackage(commit), present]
-    const [old, own] = await Promise.all(folders.map((folder) => import(join(folder, 'dist/lib/netcluster/index.js'))))
+/** A server and its agent, from their start until they are replaced. */
+interface Machine {
+  /** The position in the order in which the machines started. */
+  readonly id: number
+  readonly server: netcluster.NCServer
+  readonly agent: netcluster.NCAgent
+  /** The message numbers that the agent has received, keyed by the sender's `id`. */
+  readonly heard: Map<number, number[]>
+  sent: number
+}
+
+void t.test(
+  `servers are upgraded from ${previousRelease.version} and rolled back without losing a message`,
+  async (t) => {
+    const load = (folder: string): Promise<typeof netcluster> => import(join(folder, 'dist/lib/netcluster/index.js'))
+    const [old, own] = [await load(await releasedPackage()), await load(present)]
+    const port = await freePorts(4)
+    const seeds = [1, 2, 3].map((n) => `127.0.0.1:${port + n}`)
+    const socketdirs = await Promise.all(seeds.map(() => socketFolder(t)))
     const errors: unknown[] = []
-    const seeds: string[] = []
-    const agents: TestAgent[] = []
-    const servers: netcluster.NCServer[] = []
-    const port = await freePorts(1)
-    // In this order, a server from the earlier release joins a current one, and then a current server joins both.
-    for (const [ofServer, ofAgent] of [
-      [own, old],
-      [old, own],
-      [own, own],
-    ] as (typeof netcluster)[][]) {
-      const server = new ofServer!.NCServer().on(
-        'error',
-        (error) => /messages/.test(error.message) && errors.push(error),
-      )
-      const [socketdir, channels] = [await socketFolder(t), { control: {}, A: { propagatetonet: true } }]
-      server.config = { socketdir, channels, seeds: [...seeds], port, ...onLoopback }
+    const all: Machine[] = []
+    const running = new Map<number, Machine>()
+    const traffic = setInterval(() => {
+      for (const machine of running.values()) machine.agent.emit('n', [machine.id, machine.sent++])
+    }, 2)
+    t.teardown(() => clearInterval(traffic))
+
+    const start = async (slot: number, library: typeof netcluster): Promise<void> => {
+      const socketdir = socketdirs[slot]!
+      const server = new library.NCServer().on('error', (error) => /messages/.test(error.message) && errors.push(error))
+      const channels = { control: {}, A: { propagatetonet: true } }
+      server.config = { ...onLoopback, socketdir, channels, seeds, port, listen: seeds[slot]! }
       t.teardown(() => server.stop())
       await server.start()
-      const agent = new ofAgent!.NCAgent({ socketdir })
-      t.teardown(() => agent.disconnect())
+      // The first machine's agent always runs a different release than its server.
+      const agent = new (slot > 0 ? library : library === old ? own : old).NCAgent({ socketdir })
+      t.teardown(() => (running.clear(), agent.disconnect()))
+      const heard = new Map<number, number[]>()
+      agent.on<[number, number]>('n', ({ data: [id, n] }) => heard.get(id)?.push(n) ?? heard.set(id, [n]))
       agent.events.on('undelivered', (packets) => errors.push(packets))
+      agent.events.on('missed', (count) => errors.push(count))
       await agent.connect('A')
-      seeds.push(server.address!)
-      servers.push(server)
-      agents.push(new TestAgent(agent))
+      const machine = { id: all.length, server, agent, heard, sent: 0 }
+      all.push(machine)
+      running.set(slot, machine)
     }
-    const count = ({ packets }: TestAgent, name: string): number => packets.filter(({ event }) => event === name).length
-    await until(() => {
-      agents.forEach(({ agent }, i) => agent.emit(`ping ${i}`))
-      return agents.every((each) => agents.every((_, i) => count(each, `ping ${i}`) > 0))
-    })
-    for (const { agent } of agents) for (let i = 0; i < 100; i++) agent.emit('n', i)
-    await until(() => agents.every((each) => count(each, 'n') >= 300))
-    for (const server of servers) await server.stop()
-    t.strictSame([agents.map((each) => count(each, 'n')), errors], [[300, 300, 300], []])
-  })
-}
+    /** Waits until every running agent has received the next message of each of the others. */
+    const catchUp = (): Promise<unknown> => {
+      const next = [...running.values()].map(({ id, sent }) => [id, sent] as const)
+      return until(() =>
+        [...running.values()].every(({ heard }) => next.every(([id, n]) => (heard.get(id)?.at(-1) ?? -1) >= n)),
+      )
+    }
+
+    for (const slot of seeds.keys()) await start(slot, old)
+    await catchUp()
+    for (const library of [own, old]) {
+      for (const slot of seeds.keys()) {
+        const leaving = running.get(slot)!
+        running.delete(slot)
+        await leaving.agent.disconnect()
+        await leaving.server.stop()
+        await start(slot, library)
+        await catchUp()
+        const staying = [...running.values()].filter((each) => each !== running.get(slot))
+        await until(() => staying.every(({ heard }) => heard.get(leaving.id)?.at(-1) === leaving.sent - 1))
+      }
+    }
+    for (const { id, heard } of all) {
+      for (const [sender, got] of heard) {
+        // An agent only misses the messages that were sent before it was connected.
+        const first = sender >= id ? 0 : got[0]!
+        t.equal(got.join(), range(first, got.length).join(), `${id} receives from ${sender} in order, without gaps`)
+      }
+    }
+    t.strictSame(errors, [])
+  },
+)
