@@ -10,10 +10,7 @@ export interface BaseVersion extends FileVersion {
    * don't store permissions.
    */
   readonly onDisk?: Permissions | undefined
-  /**
-   * The identity of the directory that contained the file when it was synced. Journals written by 1.2.0 don't include
-   * it.
-   */
+  /** The identity of the directory that contained the file when it was synced. Stored journals may lack it. */
   readonly home?: DirectoryIdentity | undefined
   /**
    * Whether an older file wins over this version if the directory is swapped for a different one, as in a rollback.
@@ -22,7 +19,7 @@ export interface BaseVersion extends FileVersion {
   readonly yields?: boolean | undefined
 }
 
-/** A file's entry in the journal. Release 1.2.0 writes only `deletedAt` or `latest`, and ignores the other fields. */
+/** A file's entry in the journal. A stored entry may have only `deletedAt` or `latest`. */
 interface JournalEntry extends Partial<Omit<BaseVersion, 'time'>> {
   /** When the file was deleted, in Unix ms. Undefined if it exists. */
   readonly deletedAt?: number
@@ -30,7 +27,7 @@ interface JournalEntry extends Partial<Omit<BaseVersion, 'time'>> {
   readonly latest?: number
 }
 
-/** A placeholder for the hash in journals written by 1.2.0, which don't record one. It never matches a real hash. */
+/** A placeholder for the hash of a stored entry that lacks one. It never matches a real hash. */
 const unknownHash = '?'
 
 /** Stores the last synced version of each file in a {@link FileSync}, including deletions. */
@@ -60,8 +57,8 @@ export class BaseVersions {
   }
 
   /**
-   * Fills in the missing hash of a journal entry written by release 1.2.0. That release set each synced file's mtime to
-   * its version's timestamp, so the hash comes from the remote record or local file with the same timestamp.
+   * Fills in the hash of a stored entry that lacks one. In a journal without hashes, each synced file's mtime is its
+   * version's timestamp, so the hash comes from the remote record or local file with the same timestamp.
    */
   async upgrade(name: string, file: FileOnDisk | undefined, remote: () => FileRecord | undefined): Promise<void> {
     const base = this.get(name)

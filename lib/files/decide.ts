@@ -27,9 +27,8 @@ export type SyncAction =
  * Chooses an action based on the last synced version (`base`), the file on disk, and the newest version from other
  * peers.
  *
- * A version's timestamp is always later than those of its ancestors. The latest timestamp therefore wins on every peer,
- * including those on earlier releases. Ancestry is needed only to detect conflicts, in which the winning version
- * doesn't descend from the losing one.
+ * A version's timestamp is always later than those of its ancestors. The latest timestamp therefore wins on every peer.
+ * Ancestry is needed only to detect conflicts, in which the winning version doesn't descend from the losing one.
  *
  * @param disk undefined if the file is missing but its deletion wasn't observed
  */
@@ -114,14 +113,14 @@ export function mergeVersionVectors(editor: string, time: number, parents: reado
 /** Whether `incoming`, a later version, was derived from the contents of `base`. */
 function descendsFrom(incoming: FileVersion, base: FileVersion | undefined): boolean {
   if (incoming.replaced === base?.hash) return true
-  // If `base` was synced by an earlier release, it doesn't appear in any version vector. In that case, only the hash
-  // comparison above can prove that `incoming` descends from it.
+  // `base` has no version vector if it came from a `FileInput`, or from a stored journal that lacks one. In that case,
+  // only the hash comparison above can prove that a version with a vector descends from it.
   return base?.seen === undefined ? incoming.seen === undefined : includesChange(incoming, base)
 }
 
 /**
  * Whether a later version includes the change that produced `base`, according to its version vector (`seen`). Always
- * true for a record from an earlier release, which has no version vector.
+ * true for a record from a `FileInput`, which has no version vector.
  */
 export function includesChange({ seen }: FileVersion, base: FileVersion | undefined): boolean {
   if (seen === undefined) return true

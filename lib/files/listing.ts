@@ -12,8 +12,7 @@ export const ListingStatus = {
   present: 1,
   /**
    * The directory was empty when first seen, but now has files. It may still be the mount point of an unmounted volume
-   * that holds older files. This is separate from `present` for compatibility with release 1.2.0, which ignores this
-   * value, but would ignore every deletion in a directory marked as `present`.
+   * that holds older files. Receivers treat its contents as unknown, as they do for `present`.
    */
   partial: 2,
 } as const

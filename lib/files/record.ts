@@ -13,7 +13,7 @@ export type FileRecord = SharedFile | DeletedFile
  */
 export type Lineage = Readonly<Record<string, number>>
 
-/** The history of a file version. Omitted by {@link FileInput}, and by telepathine 1.2.0 and earlier. */
+/** The history of a file version. Omitted by {@link FileInput}. */
 export interface Ancestry {
   /** The version vector, which records the changes included in this version, including the change that created it. */
   readonly seen?: Lineage
@@ -42,7 +42,7 @@ export interface SharedFile extends Ancestry {
   readonly folders?: readonly number[]
   /**
    * Whether the file is executable. If omitted, the value is inherited from the version being replaced, or is `false`
-   * for a new file. Older releases and systems without an executable bit omit this field.
+   * for a new file. Systems without an executable bit omit this field.
    */
   readonly executable?: boolean
   /**
@@ -196,7 +196,7 @@ export function newestRecord(records: Iterable<FileRecord>): FileRecord | undefi
 
 /**
  * Whether `record` is preferred over `other`. If both are the same version of the file, the record that has a version
- * vector wins, because peers on earlier releases publish records without one.
+ * vector wins, because a `FileInput` publishes records without one.
  */
 function isPreferredRecord(record: FileRecord, other: FileRecord): boolean {
   const [a, b] = [versionOf(record), versionOf(other)]

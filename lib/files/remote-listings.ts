@@ -14,8 +14,8 @@ interface RemoteListing {
 }
 
 /**
- * Identifies the peer and the `FileInput` run that published a file. `origin` is undefined if the file came from an
- * earlier release or from a {@link FileSync}.
+ * Identifies the peer and the `FileInput` run that published a file. `origin` is undefined if the file came from a
+ * {@link FileSync}.
  */
 export interface FileSource {
   readonly peer: string

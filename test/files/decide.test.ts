@@ -40,7 +40,7 @@ t.test('decideSyncAction() holds its invariants for all combinations of file ver
           rule('a shared version wins', !remote || isNewer({ time: action.time, hash: disk?.hash ?? '' }, remote))
           const isBlind = isRemoteEdited && !remote.seen && base !== undefined && isEdited
           const isLost = isBlind && remote.hash !== '' && remote.hash !== disk?.hash
-          rule('the loser of an earlier release is kept here', isLost === (action.remote === 'lost'))
+          rule('a loser without a version vector is kept here', isLost === (action.remote === 'lost'))
         }
         if (action.kind !== 'take' || !remote) continue
         const isOverwritten = disk !== undefined && disk.hash !== '' && disk.hash !== remote.hash

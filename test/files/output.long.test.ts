@@ -6,7 +6,7 @@ import t, { type Test } from 'tap'
 import * as present from '../../lib/files/index.js'
 import * as core from '../../lib/index.js'
 import { fileTimeoutMs } from '../fixtures/limits.js'
-import { mixedClusterReleases, releasedPackage } from '../fixtures/release.js'
+import { previousRelease, releasedPackage } from '../fixtures/release.js'
 import { freePorts } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
 import { emptyFolder, filesOf } from './fixtures/disk.js'
@@ -23,8 +23,7 @@ interface Start {
 /** Sets up a hub peer that only holds state, a source directory and a destination directory. */
 async function scene(t: Test, files: Record<string, string>) {
   const ends: (() => Promise<void>)[] = []
-  const endAll = async () => void (await Promise.all(ends.map((end) => end())))
-  t.teardown(endAll)
+  t.teardown(() => Promise.all(ends.map((end) => end())))
   const [from, to] = [await emptyFolder(t), await emptyFolder(t)]
   const hub = await new core.Telepathine(0).start().ready()
   ends.push(() => hub.stop())
@@ -52,7 +51,6 @@ async function scene(t: Test, files: Record<string, string>) {
     put,
     removed,
     errors,
-    endAll,
     sharer: (start: Start = {}, options: present.FileInputOptions = {}, folder = from) =>
       run(start, ({ FileInput }, peer) => new FileInput(peer, folder, { settleMS: 20, ...options })),
     syncer: (folder: string) => run({}, ({ FileSync }, peer) => new FileSync(peer, folder, { settleMS: 20 })),
@@ -215,30 +213,26 @@ t.test('keeps a received file when a departing FileSync peer unpublishes it with
   t.strictSame(removed, [])
 })
 
-for (const { version, commit } of mixedClusterReleases) {
-  t.test(`sends files to and receives files from release ${version}`, async (t) => {
-    const built = join(await releasedPackage(commit), 'dist/lib')
-    const library = { ...(await import(`${built}/index.js`)), ...(await import(`${built}/files/index.js`)) } as Library
-    const { from, to, put, sharer, receiver, has, removed, errors, endAll } = await scene(t, { a: 'a', b: 'b' })
-    const [mine, theirs, port] = [await emptyFolder(t), await emptyFolder(t), await freePorts(1)]
-    await receiver()
-    const old = await sharer({ library, port })
-    await has({ a: 'a', b: 'b' })
-    await old.end()
-    put('c', 'c')
-    await sharer({ library, port })
-    await has({ a: 'a', b: 'b', c: 'c' })
-    t.strictSame(removed, [], 'its restart removes nothing')
-    await receiver({ library }, theirs)
-    writeFileSync(join(mine, 'key'), 'key', { mode: 0o600 })
-    await sharer({}, {}, mine)
-    rmSync(join(from, 'a'))
-    for (const folder of [to, theirs]) await has({ b: 'b', c: 'c', key: 'key' }, folder)
-    t.equal(statSync(join(to, 'key')).mode & 0o777, 0o600)
-    rmSync(join(mine, 'key'))
-    for (const folder of [to, theirs]) await has({ b: 'b', c: 'c' }, folder)
-    t.strictSame(errors, [])
-    // Earlier releases leak a watcher if their directory is removed while they are closing.
-    await endAll()
-  })
-}
+t.test(`sends files to and receives files from release ${previousRelease.version}`, async (t) => {
+  const built = join(await releasedPackage(), 'dist/lib')
+  const library = { ...(await import(`${built}/index.js`)), ...(await import(`${built}/files/index.js`)) } as Library
+  const { from, to, put, sharer, receiver, has, removed, errors } = await scene(t, { a: 'a', b: 'b' })
+  const [mine, theirs, port] = [await emptyFolder(t), await emptyFolder(t), await freePorts(1)]
+  await receiver()
+  const old = await sharer({ library, port })
+  await has({ a: 'a', b: 'b' })
+  await old.end()
+  put('c', 'c')
+  await sharer({ library, port })
+  await has({ a: 'a', b: 'b', c: 'c' })
+  t.strictSame(removed, [], 'its restart removes nothing')
+  await receiver({ library }, theirs)
+  writeFileSync(join(mine, 'key'), 'key', { mode: 0o600 })
+  await sharer({}, {}, mine)
+  rmSync(join(from, 'a'))
+  for (const folder of [to, theirs]) await has({ b: 'b', c: 'c', key: 'key' }, folder)
+  t.equal(statSync(join(to, 'key')).mode & 0o777, 0o600)
+  rmSync(join(mine, 'key'))
+  for (const folder of [to, theirs]) await has({ b: 'b', c: 'c' }, folder)
+  t.strictSame(errors, [])
+})

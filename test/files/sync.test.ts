@@ -16,9 +16,10 @@ import { join } from 'node:path'
 import { useFakeTimers } from 'sinon'
 import t, { type Test } from 'tap'
 import { FileSync, type FileSyncOptions } from '../../lib/files/index.js'
+import type { SharedFile } from '../../lib/files/record.js'
 import type { PeerPort } from '../../lib/peer/port.js'
 import { long } from '../fixtures/long.js'
-import { mixedClusterReleases, releasedPackage, releases } from '../fixtures/release.js'
+import { previousRelease, releasedPackage, releases } from '../fixtures/release.js'
 import { until } from '../fixtures/until.js'
 import { usePausableTime } from '../fixtures/virtual-time.js'
 import { emptyFolder, filesOf, swap, trashed } from './fixtures/disk.js'
@@ -68,19 +69,13 @@ async function begin(
 }
 
 /**
- * The releases to test against. 1.2.0 is included because it is the last release that doesn't track a file's edit
- * history in its journal and records.
+ * Adds the peer `b`, and returns the `FileSync` class of the previous release. That class accepts only peers that are
+ * registered with the release's own `PeerPort` class.
  */
-const earlierReleases = releases.filter((each) => each.version === '1.2.0' || mixedClusterReleases.includes(each))
-
-/**
- * Adds the peer `b` and registers it with an earlier release's `PeerPort` class. Since 1.3.0, each release accepts only
- * peers that are registered with its own copy of that class.
- */
-async function addPeerOf(peers: Peers, version: string, commit: string): Promise<void> {
-  if (/^1\.[012]\./.test(version)) return
-  const file = join(await releasedPackage(commit), 'dist/lib/peer/port.js')
-  peers.add('b').portIn(((await import(file)) as { PeerPort: typeof PeerPort }).PeerPort)
+async function addReleasedPeer(peers: Peers): Promise<typeof FileSync> {
+  const lib = join(await releasedPackage(), 'dist/lib')
+  peers.add('b').portIn(((await import(join(lib, 'peer/port.js'))) as { PeerPort: typeof PeerPort }).PeerPort)
+  return ((await import(join(lib, 'files/index.js'))) as { FileSync: typeof FileSync }).FileSync
 }
 
 async function allHave(sides: readonly Side[], files: Record<string, string>): Promise<void> {
@@ -287,32 +282,28 @@ t.test('syncs a change to the executable bit even if the contents are unchanged'
   t.strictSame(await shareCounts(sides), [2, 2, 1], 'without an echo')
 })
 
-for (const { version, commit } of earlierReleases) {
-  long(`syncs with release ${version} and preserves the executable bit`, async (t) => {
-    const file = join(await releasedPackage(commit), 'dist/lib/files/index.js')
-    const before = (await import(file)) as { FileSync: typeof FileSync }
-    const peers = new Peers()
-    await addPeerOf(peers, version, commit)
-    const sides = [
-      await side(t, peers, 'a'),
-      await side(t, peers, 'b', undefined, {}, before.FileSync),
-      await side(t, peers, 'c'),
-    ] as const
-    const [a, old, c] = sides
-    writeFileSync(join(a.folder, 'run'), '1', { mode: 0o755 })
-    await allHave(sides, { run: '1' })
-    writeFileSync(join(old.folder, 'run'), '2')
-    await allHave(sides, { run: '2' })
-    for (const { folder } of [a, c]) t.equal((await stat(join(folder, 'run'))).mode & 0o100, 0o100, 'still a program')
-    const counts = await shareCounts(sides)
-    t.ok(
-      counts.every((count) => count <= 2),
-      `no echo: ${counts.join()}`,
-    )
-    await rm(join(old.folder, 'run'))
-    await allHave(sides, { marker: 'c' })
-  })
-}
+long(`syncs with release ${previousRelease.version} and preserves the executable bit`, async (t) => {
+  const peers = new Peers()
+  const Earlier = await addReleasedPeer(peers)
+  const sides = [
+    await side(t, peers, 'a'),
+    await side(t, peers, 'b', undefined, {}, Earlier),
+    await side(t, peers, 'c'),
+  ] as const
+  const [a, old, c] = sides
+  writeFileSync(join(a.folder, 'run'), '1', { mode: 0o755 })
+  await allHave(sides, { run: '1' })
+  writeFileSync(join(old.folder, 'run'), '2')
+  await allHave(sides, { run: '2' })
+  for (const { folder } of [a, c]) t.equal((await stat(join(folder, 'run'))).mode & 0o100, 0o100, 'still a program')
+  const counts = await shareCounts(sides)
+  t.ok(
+    counts.every((count) => count <= 2),
+    `no echo: ${counts.join()}`,
+  )
+  await rm(join(old.folder, 'run'))
+  await allHave(sides, { marker: 'c' })
+})
 
 t.test('a deletion record expires after one day by default', async (t) => {
   const peers = new Peers()
@@ -493,45 +484,50 @@ t.test('keeps and reports the losing version in a conflict', async (t) => {
   await allHave([a, b], { x: 'winner' })
 })
 
-for (const { version, commit } of earlierReleases) {
-  long(`a directory can be upgraded from and downgraded to ${version} without a conflict`, async (t) => {
-    const file = join(await releasedPackage(commit), 'dist/lib/files/index.js')
-    const { FileSync: Earlier } = (await import(file)) as { FileSync: typeof FileSync }
-    const peers = new Peers()
-    const a = await side(t, peers, 'a')
-    await addPeerOf(peers, version, commit)
-    let b = await side(t, peers, 'b', undefined, {}, Earlier)
-    for (const [text, Kind] of [
-      ['1', Earlier],
-      ['2', FileSync],
-      ['3', Earlier],
-      ['4', FileSync],
-    ] as const) {
-      await b.sync.close()
-      writeFileSync(join(a.folder, 'x'), text)
-      await until(() => a.shared.length >= Number(text))
-      b = await begin(t, peers, 'b', b.folder, {}, Kind)
-      await allHave([a, b], { x: text })
-      // Release 1.1.0 has no journal, so its outdated copy can't be distinguished from an edit.
-      if (!/^1\.[01]\./.test(version)) t.strictSame(b.errors, [])
-    }
-  })
-}
-
-for (const { commit } of releases.filter(({ version }) => version === '1.2.0')) {
-  long("an edit made while a peer upgrades from 1.2.0 isn't treated as a conflict", async (t) => {
-    const file = join(await releasedPackage(commit), 'dist/lib/files/index.js')
-    const { FileSync: Earlier } = (await import(file)) as { FileSync: typeof FileSync }
-    const peers = new Peers()
-    const a = await side(t, peers, 'a', (folder) => writeFileSync(join(folder, 'x'), 'common'), {}, Earlier)
-    const old = await side(t, peers, 'b', undefined, {}, Earlier)
-    await allHave([a, old], { x: 'common' })
-    await old.sync.close()
-    writeFileSync(join(old.folder, 'x'), 'edited')
-    utimesSync(join(old.folder, 'x'), 1_000, 1_000)
-    const b = await begin(t, peers, 'b', old.folder)
-    await allHave([a, b], { x: 'edited' })
+long(`a directory can be upgraded from and downgraded to ${previousRelease.version} without a conflict`, async (t) => {
+  const peers = new Peers()
+  const a = await side(t, peers, 'a')
+  const Earlier = await addReleasedPeer(peers)
+  let b = await side(t, peers, 'b', undefined, {}, Earlier)
+  for (const [text, Kind] of [
+    ['1', Earlier],
+    ['2', FileSync],
+    ['3', Earlier],
+    ['4', FileSync],
+  ] as const) {
+    await b.sync.close()
+    writeFileSync(join(a.folder, 'x'), text)
+    await until(() => a.shared.length >= Number(text))
+    b = await begin(t, peers, 'b', b.folder, {}, Kind)
+    await allHave([a, b], { x: text })
     t.strictSame(b.errors, [])
+  }
+})
+
+for (const [change, edited] of [
+  ['a local edit', 'b'],
+  ['a remote edit', 'a'],
+] as const) {
+  long(`with a stored journal that lacks hashes, ${change} isn't treated as a conflict`, async (t) => {
+    const { commit } = releases.find(({ version }) => version === '1.2.0')!
+    const file = join(await releasedPackage(commit), 'dist/lib/files/index.js')
+    const { FileSync: Writer } = (await import(file)) as { FileSync: typeof FileSync }
+    const writers = new Peers()
+    const stored = {
+      a: await side(t, writers, 'a', (folder) => writeFileSync(join(folder, 'x'), 'common'), {}, Writer),
+      b: await side(t, writers, 'b', undefined, {}, Writer),
+    }
+    await allHave([stored.a, stored.b], { x: 'common' })
+    await Promise.all([stored.a.sync.close(), stored.b.sync.close()])
+    const peers = new Peers()
+    const a = await begin(t, peers, 'a', stored.a.folder)
+    await until(() => a.peer.own.has('file:x'))
+    writeFileSync(join(stored[edited].folder, 'x'), 'edited')
+    utimesSync(join(stored[edited].folder, 'x'), 1_000, 1_000)
+    if (edited === 'a') await until(() => String(Buffer.from((a.peer.get('file:x') as SharedFile).data)) === 'edited')
+    const b = await begin(t, peers, 'b', stored.b.folder)
+    await allHave([a, b], { x: 'edited' })
+    t.strictSame([a.errors, b.errors], [[], []])
   })
 }
 
