@@ -37,10 +37,10 @@ export function schedules(program: Command): void {
       const found = (await client.request('/schedules')) as readonly ScheduleRow[]
       if (json) return printJSON(found)
       const head = ['JOB', 'WHEN', 'NEXT', 'LAST', 'OUTCOME']
-      if (found.every(({ name, id = name }) => id === name)) return printTable(head, found.map(toTableRow))
+      if (found.every(({ name, id }) => id === name)) return printTable(head, found.map(toTableRow))
       printTable(
         ['ID', ...head],
-        found.map((row) => [row.id ?? row.name, ...toTableRow(row)]),
+        found.map((row) => [row.id, ...toTableRow(row)]),
       )
     })
 }

@@ -1,21 +1,18 @@
 /** Prints queues and jobs for the `queue` command. */
 import { escapeControlsInLines } from '../../common/escapes.js'
 import type { FinishedJobsPage, JobPage, JobRow, JobStatusRow } from '../../http/live/protocol.js'
-import type { QueueInfo, QueueOverview } from '../../work/index.js'
+import type { QueueOverview } from '../../work/index.js'
 import { sanitize, print, printTable, formatShortAge, warn } from './output.js'
-
-/** Job counts for one job name. The overview fields are optional because releases up to 1.3.0 don't send them. */
-export type QueueSummary = QueueInfo & Partial<QueueOverview>
 
 /** Maximum number of worker names shown in a row. */
 const maxListedWorkers = 3
 
-export function printQueues(queues: readonly QueueSummary[]): void {
+export function printQueues(queues: readonly QueueOverview[]): void {
   const now = Date.now()
   const isAnyUnreadable = queues.some(({ unreadable }) => unreadable !== undefined)
   const isAnyLimited = queues.some(({ isPaused, perSecond }) => isPaused ?? perSecond !== undefined)
   const rows = queues.map((queue) => {
-    const { name, waiting, unreadable = 0, isPaused, perSecond, oldestDueAt, atLeast = [] } = queue
+    const { name, waiting, unreadable = 0, isPaused, perSecond, oldestDueAt, atLeast } = queue
     return [
       name,
       // Some queue engines don't report every count.
@@ -34,8 +31,7 @@ export function printQueues(queues: readonly QueueSummary[]): void {
   printTable(['JOB', 'WAITING', 'DELAYED', 'RUNNING', 'DEAD', ...more], rows)
 }
 
-function formatWorkers({ workers }: QueueSummary): string {
-  if (workers === undefined) return '?'
+function formatWorkers({ workers }: QueueOverview): string {
   const more = workers.length > maxListedWorkers ? `,+${workers.length - maxListedWorkers}` : ''
   return workers.slice(0, maxListedWorkers).join() + more || 'none'
 }

@@ -67,8 +67,7 @@ export function diagnose(
       : []),
     ...peers
       .flatMap(({ key, state, muteSince }) => {
-        // Peers on earlier releases don't send `muteSince`.
-        if (state !== 'alive' || !muteSince) return []
+        if (state !== 'alive' || muteSince === null) return []
         return `${escapeInvisible(key)} has not responded on its connection since ${formatTime(muteSince)}.`
       })
       .slice(0, maxSentencesPerKind),

@@ -23,7 +23,7 @@ export function queuesLink(choice: { name?: string; state?: string; token?: stri
 
 /** Formats the total number of jobs in one state across the rows, such as `120`, or `10,000+` for a lower bound. */
 export function formatTotal(rows: readonly QueueRow[], state: CountedState): string {
-  const isLowerBound = rows.some(({ atLeast = '' }) => atLeast.includes(state))
+  const isLowerBound = rows.some(({ atLeast }) => atLeast.includes(state))
   return `${formatCount(rows.reduce((sum, row) => sum + (row[state] ?? 0), 0))}${isLowerBound ? '+' : ''}`
 }
 

@@ -33,7 +33,7 @@ export function JobNamePanel({
 }) {
   const { mayWrite, reason } = useWriteAccess()
   const act = useActions()
-  const { key: name, isPaused, perSecond, workerCount: workers = 0, workerNames = '' } = row
+  const { key: name, isPaused, perSecond, workerCount: workers, workerNames } = row
   const [first] = useState(() => defaultJobState(row))
   const [cleanups, setCleanups] = useState(0)
   const state = jobStates.find((each) => each === wanted) ?? first

@@ -14,7 +14,21 @@ import { Panel, Text } from '../components/text.js'
 const [width, height] = [120, 18]
 /** The sparkline's width always represents at least this many samples, which cover one minute. */
 const minSparklineSamples = 30
-const emptyQueueRow = { waiting: 0, delayed: 0, running: 0, dead: 0, unreadable: 0, isPaused: false, perSecond: null }
+const emptyQueueRow = {
+  waiting: 0,
+  delayed: 0,
+  running: 0,
+  dead: 0,
+  unreadable: 0,
+  isPaused: false,
+  perSecond: null,
+  otherQueues: '',
+  workerCount: 0,
+  workerNames: '',
+  isUnserved: false,
+  oldestDueAt: null,
+  atLeast: '',
+}
 
 /**
  * The Queues view, which shows the jobs and dead letters in this peer's queue. `query` selects a job name or a single
@@ -85,9 +99,9 @@ function QueueAlert() {
 
 /** Warns about peers that serve the same job names from a different queue. */
 function SplitQueueAlert({ rows }: { readonly rows: readonly QueueRow[] }) {
-  const split = rows.filter(({ otherQueues = '' }) => otherQueues !== '')
+  const split = rows.filter(({ otherQueues }) => otherQueues !== '')
   if (split.length === 0) return null
-  const peers = new Set(split.flatMap(({ otherQueues = '' }) => otherQueues.split(', ')))
+  const peers = new Set(split.flatMap(({ otherQueues }) => otherQueues.split(', ')))
   return (
     <p class="lost" role="alert">
       A different queue is used for <Text of={formatList(split.map(({ key }) => key))} /> on{' '}
@@ -134,8 +148,8 @@ function buildColumns(history: ReadonlyMap<string, readonly JobSample[]>, now: n
     {
       id: 'workers',
       title: 'Workers',
-      sortBy: ({ workerCount: workers = 0 }) => workers,
-      cell: ({ workerCount: workers = 0, isUnserved }) => (isUnserved ? <b class="bad">none</b> : formatCount(workers)),
+      sortBy: ({ workerCount }) => workerCount,
+      cell: ({ workerCount, isUnserved }) => (isUnserved ? <b class="bad">none</b> : formatCount(workerCount)),
     },
     {
       id: 'oldest',

@@ -12,7 +12,7 @@ export function ScheduleList() {
   return (
     <ul class="schedules" aria-label="Schedules">
       {schedules.map((row) => (
-        <ScheduleItem key={row.id ?? row.name} schedule={row} reload={reload} />
+        <ScheduleItem key={row.id} schedule={row} reload={reload} />
       ))}
     </ul>
   )
@@ -22,7 +22,7 @@ export function ScheduleList() {
 function ScheduleItem({ schedule, reload }: { readonly schedule: ScheduleRow; readonly reload: () => void }) {
   const act = useActions(reload)
   const now = useNow()
-  const { name, id = name, when, timeZone, isPaused, nextAt, lastAt, lastOutcome, lastError } = schedule
+  const { name, id, when, timeZone, isPaused, nextAt, lastAt, lastOutcome, lastError } = schedule
   const next = isPaused
     ? 'paused'
     : nextAt === undefined

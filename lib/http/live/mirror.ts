@@ -33,7 +33,7 @@ export class Mirror {
       this.history = [...message.history]
       for (const name of tableNames) {
         this[name].clear()
-        applyPatch<Tables[typeof name]>(this[name], { set: message.tables[name] ?? [] })
+        applyPatch<Tables[typeof name]>(this[name], { set: message.tables[name] })
       }
       return tableNames
     }

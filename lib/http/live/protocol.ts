@@ -17,8 +17,7 @@
 
 /** A schedule for durable jobs, as returned by `GET /schedules`. */
 export interface ScheduleRow {
-  /** Absent in responses from release 1.1.0, where the name serves as the ID. */
-  readonly id?: string
+  readonly id: string
   readonly name: string
   readonly when: string | number
   readonly timeZone?: string
@@ -173,15 +172,7 @@ export interface LiveSnapshot {
   /** When the message was sent, on the peer's clock. Like all times in this protocol, it is Unix time in ms. */
   readonly at: number
   readonly self: SelfInfo
-  /** Earlier releases don't send the `refusals`, `shared`, `problems` and `entities` tables. */
-  readonly tables: {
-    readonly [T in Exclude<TableName, 'refusals' | 'shared' | 'problems' | 'entities'>]: readonly Tables[T][]
-  } & {
-    readonly refusals?: readonly SeedRejectionRow[]
-    readonly shared?: readonly SharedRow[]
-    readonly problems?: readonly ProblemRow[]
-    readonly entities?: readonly EntityRow[]
-  }
+  readonly tables: { readonly [T in TableName]: readonly Tables[T][] }
   readonly queue: QueueState | null
   /** The metrics samples from the last few minutes, oldest first. */
   readonly history: readonly Sample[]
@@ -378,17 +369,17 @@ export interface QueueRow {
   /** Maximum number of jobs started per second, or null if there is no limit. */
   readonly perSecond: number | null
   /** Comma-separated names of up to ten peers that serve this job name from a different queue. Usually empty. */
-  readonly otherQueues?: string
-  /** Number of live peers that process these jobs. Releases up to 1.3.0 omit this field and the following ones. */
-  readonly workerCount?: number
+  readonly otherQueues: string
+  /** Number of live peers that process these jobs. */
+  readonly workerCount: number
   /** Comma-separated names of the first ten workers. */
-  readonly workerNames?: string
+  readonly workerNames: string
   /** Whether jobs are waiting but have no worker. False while the job name is paused. */
-  readonly isUnserved?: boolean
+  readonly isUnserved: boolean
   /** When the oldest waiting job became due. Null if no job is waiting or the engine doesn't report it. */
-  readonly oldestDueAt?: number | null
+  readonly oldestDueAt: number | null
   /** Comma-separated names of the counts that are only lower bounds, such as `waiting,dead`. Usually empty. */
-  readonly atLeast?: string
+  readonly atLeast: string
 }
 
 /** A seed that has rejected this peer's attempts to join. */

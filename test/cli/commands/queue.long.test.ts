@@ -5,7 +5,6 @@ import { queued } from '../../http/fixtures/queued.js'
 import { telepathine } from '../fixtures/run.js'
 import { TelepathineError } from '../../../lib/index.js'
 import { Dispatcher, openQueue } from '../../../lib/work/index.js'
-import { releasedPackage, releases } from '../../fixtures/release.js'
 import { until } from '../../fixtures/until.js'
 
 t.jobs = 2
@@ -219,20 +218,4 @@ t.test("the dead letter list and --job show an error's causes, but --outcome sho
     t.match(outcome.stderr, message)
     t.notMatch(outcome.stderr, causes)
   }
-})
-
-t.test('reports that a peer on version 1.3.0 is too old for the newer options', async (t) => {
-  const folder = await releasedPackage(releases.find(({ version }) => version === '1.3.0')!.commit)
-  const { Telepathine } = (await import(`${folder}/dist/lib/index.js`)) as typeof import('../../../lib/index.js')
-  const old = (await import(`${folder}/dist/lib/work/index.js`)) as typeof import('../../../lib/work/index.js')
-  const peer = await new Telepathine(0, [], { http: true }).start().ready()
-  const queue = await old.openQueue('memory:')
-  t.teardown(() => peer.stop().then(() => queue.close()))
-  const job = await new old.Dispatcher(peer, { queue }).enqueue('mail')
-  const run = (...args: string[]) => telepathine(t, ['queue', peer.name, ...args])
-  t.match(await Promise.all([run('mail'), run('--job', job), run('mail', '--discard-all')]), [
-    { code: 0, stdout: /^TOKEN/, stderr: /listing oldest first.* too old/ },
-    { code: 1, stderr: /too old for --job/ },
-    { code: 1, stderr: /too old for --discard-all/ },
-  ])
 })

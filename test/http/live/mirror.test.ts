@@ -29,7 +29,17 @@ const snapshot: LiveSnapshot = {
     phiThreshold: 8,
     heartbeatIntervalMs: 500,
   },
-  tables: { peers: [row], rumours: [], workers: [], apps: [], queues: [] },
+  tables: {
+    peers: [row],
+    rumours: [],
+    workers: [],
+    apps: [],
+    queues: [],
+    refusals: [],
+    shared: [],
+    problems: [],
+    entities: [],
+  },
   queue: null,
   history: [[1]],
 }
