@@ -108,7 +108,7 @@ function spanAttributes(message: CallMessage | ServeMessage, operation: 'send' |
 
 /**
  * Returns the status code under two attribute names. OpenTelemetry's conventions have replaced
- * `rpc.response.status_code`, but earlier releases of this library used it.
+ * `rpc.response.status_code`, but backends and dashboards may still query it.
  */
 function statusAttributes(code: string): OpenTelemetry.Attributes {
   return { 'rpc.status_code': code, 'rpc.response.status_code': code }

@@ -3,7 +3,7 @@ import { mkdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import { fileTimeoutMs } from '../fixtures/limits.js'
-import { releasedPackage, releases } from '../fixtures/release.js'
+import { releasedPackage } from '../fixtures/release.js'
 import { projectRoot, loaderFlags } from '../fixtures/script.js'
 import { testEnv } from '../runner/suites.js'
 import { missingPrerequisite, sandboxed } from './fixtures/sandbox.js'
@@ -16,7 +16,7 @@ t.test('the documented manifests handle rollouts, outages and scaling', { skip, 
   const logs = join(projectRoot, '.tap/logs/kubernetes')
   rmSync(logs, { recursive: true, force: true })
   mkdirSync(logs, { recursive: true })
-  const release = await releasedPackage(releases.at(-1)!.commit)
+  const release = await releasedPackage()
   const pattern = process.env['KUBERNETES_SCENARIOS'] ?? ''
   const [command, ...args] = sandboxed(
     [process.execPath, ...loaderFlags, join(import.meta.dirname, 'scenarios.ts'), logs, release, pattern],

@@ -5,7 +5,7 @@ import t from 'tap'
 import { seededRandom, shuffle } from '../../lib/common/pure/random.js'
 import { fileTimeoutMs } from '../fixtures/limits.js'
 import { Program } from '../fixtures/program.js'
-import { mixedClusterReleases, buildCurrentPackage, releasedPackage } from '../fixtures/release.js'
+import { previousRelease, buildCurrentPackage, releasedPackage } from '../fixtures/release.js'
 import { freePorts } from '../fixtures/script.js'
 
 const present = await buildCurrentPackage(t)
@@ -104,17 +104,15 @@ void t.test(`every event and job arrives or is reported as lost despite node fai
   }
 })
 
-void t.test('exchanges events with earlier releases, and delivers its last events on close()', async (t) => {
-  for (const { version, commit } of mixedClusterReleases) {
-    const port = await freePorts(2)
-    const old = await start(port, new Map(), await releasedPackage(commit))
-    const own = await start(port + 1, new Map([[port, old]]))
-    old.order('emit', 20, 100_000)
-    await own.logs('heard ', 20)
-    own.child.kill('SIGTERM')
-    await own.ended
-    await old.logs('heard ', 50)
-    t.strictSame(events(old, 'heard', own), events(own, 'accepted', old), version)
-    t.strictSame(own.logged('undelivered'), [])
-  }
+void t.test(`exchanges events with ${previousRelease.version}, and delivers its last events on close()`, async (t) => {
+  const port = await freePorts(2)
+  const old = await start(port, new Map(), await releasedPackage())
+  const own = await start(port + 1, new Map([[port, old]]))
+  old.order('emit', 20, 100_000)
+  await own.logs('heard ', 20)
+  own.child.kill('SIGTERM')
+  await own.ended
+  await old.logs('heard ', 50)
+  t.strictSame(events(old, 'heard', own), events(own, 'accepted', old))
+  t.strictSame(own.logged('undelivered'), [])
 })

@@ -7,7 +7,7 @@ import type * as library from '../../lib/index.js'
 import type { TelepathineAdapter } from '../../lib/socketio/adapter.js'
 import type * as socketio from '../../lib/socketio/index.js'
 import * as work from '../../lib/work/index.js'
-import { mixedClusterReleases, releasedPackage, releases } from '../fixtures/release.js'
+import { previousRelease, releasedPackage } from '../fixtures/release.js'
 import { Script } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
 import { captureWarnings } from '../fixtures/warnings.js'
@@ -43,10 +43,11 @@ t.test("a paused server misses no packets, and fetchSockets() doesn't wait for a
   t.equal((await server.fetchSockets()).length, 2)
 })
 
-for (const { version, commit } of mixedClusterReleases) {
-  t.test(`a peer from release ${version} receives no traffic from the Socket.IO servers in its cluster`, async (t) => {
+t.test(
+  `a peer from release ${previousRelease.version} receives no traffic from the Socket.IO servers in its cluster`,
+  async (t) => {
     const members = await cluster(t, 2)
-    const folder = await releasedPackage(commit)
+    const folder = await releasedPackage()
     const { Telepathine } = (await import(join(folder, 'dist/lib/index.js'))) as typeof library
     const { Dispatcher } = (await import(join(folder, 'dist/lib/work/index.js'))) as typeof work
     const old = await new Telepathine(0, [members[0]!.peer.name]).start().ready()
@@ -64,12 +65,12 @@ for (const { version, commit } of mixedClusterReleases) {
     t.equal(await caller.request('double', 4), 8)
     t.equal((await members[0]!.server.fetchSockets()).length, 2)
     t.equal(old.rejections, 0)
-  })
-}
+  },
+)
 
-t.test('exchanges packets with a 1.1.0 server, and delivers the last ones on close()', async (t) => {
+t.test('exchanges packets with a 1.9.0 server, and delivers the last ones on close()', async (t) => {
   const [own] = (await cluster(t, 1)) as [Member]
-  const folder = await releasedPackage(releases.find(({ version }) => version === '1.1.0')!.commit)
+  const folder = await releasedPackage()
   const { Telepathine } = (await import(join(folder, 'dist/lib/index.js'))) as typeof library
   const { createAdapter } = (await import(join(folder, 'dist/lib/socketio/index.js'))) as typeof socketio
   const peer = await new Telepathine(0, [own.peer.name]).start().ready()
@@ -87,9 +88,9 @@ t.test('exchanges packets with a 1.1.0 server, and delivers the last ones on clo
   t.equal(atOld.length, 100)
 })
 
-t.test("current and 1.1.0 servers respond to each other's requests", async (t) => {
+t.test("current and 1.9.0 servers respond to each other's requests", async (t) => {
   const [own] = (await cluster(t, 1)) as [Member]
-  const folder = await releasedPackage(releases.find(({ version }) => version === '1.1.0')!.commit)
+  const folder = await releasedPackage()
   const { Telepathine } = (await import(join(folder, 'dist/lib/index.js'))) as typeof library
   const { createAdapter } = (await import(join(folder, 'dist/lib/socketio/index.js'))) as typeof socketio
   const http = createServer()
@@ -116,5 +117,5 @@ t.test("current and 1.1.0 servers respond to each other's requests", async (t) =
   own.server.emit('news', Object.assign(new Error('sold out'), { status: 409 }))
   own.server.emit('news', '\ud83e', 1)
   await until(() => calls!.length === 2)
-  t.strictSame(calls, [[{ status: 409 }], ['\ufffd', 1]])
+  t.strictSame(calls, [[{ status: 409 }], ['\ud83e', 1]])
 })

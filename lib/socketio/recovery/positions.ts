@@ -22,7 +22,7 @@ export interface PacketGap {
 /**
  * A placeholder sequence number for a packet that is addressed only to sockets on the sending server. Losing such a
  * packet isn't treated as a gap. It is only sent to other servers in case one of their sockets has joined the target
- * socket's room. The value is between 0 and 1, so that release 1.2.0 still delivers the packet.
+ * socket's room. The value is part of the wire format, and can't collide with a real number, which is an integer.
  */
 export const untrackedSequence = 0.5
 

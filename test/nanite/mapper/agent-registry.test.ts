@@ -88,7 +88,7 @@ t.test('ignores a peer that publishes a malformed list of routes and tags', asyn
   const cluster = await SimulatedAgents.of(1)
   const stranger = cluster.sim.add()
   const many = Array.from({ length: 20_000 }, (_, i) => `/s/${i}`)
-  const good = { services: ['/mock/list'], tags: [], pingMs: 1_000 }
+  const good = { services: ['/mock/list'], tags: [], pingMs: 1_000, capacity: 100 }
   for (const advert of [
     5,
     null,
@@ -98,6 +98,9 @@ t.test('ignores a peer that publishes a malformed list of routes and tags', asyn
     { ...good, services: 'all' },
     { ...good, tags: 5 },
     { ...good, pingMs: NaN },
+    { ...good, capacity: undefined },
+    { ...good, capacity: 0 },
+    { ...good, capacity: '100' },
     { ...good, services: many },
     { ...good, tags: many },
   ]) {
@@ -122,7 +125,7 @@ t.test('reports an agent that sends a malformed response as missing', async (t) 
   const { Dispatcher } = await import('../../../lib/work/index.js')
   const answers: unknown[] = []
   new Dispatcher(stranger).serve('nanite', () => answers.shift())
-  stranger.set('nanite:agent', { services: ['/mock/list'], tags: [], pingMs: 1_000 })
+  stranger.set('nanite:agent', { services: ['/mock/list'], tags: [], pingMs: 1_000, capacity: 100 })
   await cluster.sim.run(2_000)
   for (const answer of [undefined, 5, {}, [], [5, 6], [1, 2, 3]]) {
     answers.push(answer)
@@ -185,7 +188,12 @@ t.test('selecting one of 1,000 agents takes at most one pass over the list', asy
   for (let i = 0; i < 1_000; i++) {
     const name = `10.1.${i >> 8}.${i & 255}:9000`
     registry.onPeerAlive(name)
-    registry.onPublished(name, 'nanite:agent', { services: ['/mock/list', '/mock/other'], tags: [], pingMs: 1_000 })
+    registry.onPublished(name, 'nanite:agent', {
+      services: ['/mock/list', '/mock/other'],
+      tags: [],
+      pingMs: 1_000,
+      capacity: 100,
+    })
     registry.onPublished(name, 'nanite:status', 1 + ((i * 7_919) % 1_000))
   }
   const candidates = registry.candidates('/mock/list')

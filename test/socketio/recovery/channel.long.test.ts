@@ -6,15 +6,15 @@ import { Server } from 'socket.io'
 import t from 'tap'
 import type * as library from '../../../lib/index.js'
 import type * as socketio from '../../../lib/socketio/index.js'
-import { releasedPackage, releases } from '../../fixtures/release.js'
+import { releasedPackage } from '../../fixtures/release.js'
 import { until } from '../../fixtures/until.js'
 import { captureWarnings } from '../../fixtures/warnings.js'
 import { cluster, heard, know, type Member } from '../fixtures/cluster.js'
 
-t.test('sessions are recovered between current servers, but not to or from a 1.1.0 server', async (t) => {
+t.test('sessions are recovered between current servers, and to and from a 1.9.0 server', async (t) => {
   const connectionStateRecovery = { maxDisconnectionDuration: 60_000 }
   const [a, b] = (await cluster(t, 2, { server: { connectionStateRecovery } })) as [Member, Member]
-  const folder = await releasedPackage(releases.find(({ version }) => version === '1.1.0')!.commit)
+  const folder = await releasedPackage()
   const { Telepathine } = (await import(join(folder, 'dist/lib/index.js'))) as typeof library
   const { createAdapter } = (await import(join(folder, 'dist/lib/socketio/index.js'))) as typeof socketio
   const peer = await new Telepathine(0, [a.peer.name]).start().ready()
@@ -56,8 +56,8 @@ t.test('sessions are recovered between current servers, but not to or from a 1.1
     await emit('first')
     await until(() => calls.length === 3)
     t.strictSame(await move(b.url), [true, 6], 'with the packets of the old server')
-    t.strictSame(await move(oldUrl), [false, 3])
-    t.strictSame(await move(a.url), [false, 3])
+    t.strictSame(await move(oldUrl), [true, 6])
+    t.strictSame(await move(a.url), [true, 6])
   })
   t.strictSame(warnings, [])
 })
