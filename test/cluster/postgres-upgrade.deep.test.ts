@@ -1,5 +1,5 @@
 /**
- * Upgrades four peers from an earlier release to the current version and back, one at a time, while they run jobs and
+ * Upgrades four peers from the previous release to the current version and back, one at a time, while they run jobs and
  * share a lock.
  */
 import { join } from 'node:path'
@@ -11,27 +11,18 @@ import { fileTimeoutMs } from '../fixtures/limits.js'
 import { releasedPackage } from '../fixtures/release.js'
 import { until } from '../fixtures/until.js'
 import { noPostgres, postgres, sql } from '../queue/fixtures/postgres.js'
-import { firstWithPostgres, firstWithStores } from '../queue/postgres/fixtures/engines.js'
 
 t.setTimeout(fileTimeoutMs)
 
 type Release = Pick<typeof presentCore, 'Telepathine'> & Pick<typeof presentWork, 'Dispatcher' | 'openQueue'>
 
-async function released(commit: string): Promise<Release> {
-  const lib = join(await releasedPackage(commit), 'dist/lib')
-  return { ...(await import(join(lib, 'index.js'))), ...(await import(join(lib, 'work/index.js'))) } as Release
-}
-
-const olds = { '1.2.0': await released(firstWithPostgres), '1.3.0': await released(firstWithStores) }
+const lib = join(await releasedPackage(), 'dist/lib')
+const old = { ...(await import(join(lib, 'index.js'))), ...(await import(join(lib, 'work/index.js'))) } as Release
 const present: Release = { ...presentCore, ...presentWork }
 
-const cases = Object.entries(olds).flatMap(([version, old]) => [
-  { title: `${version} with its own schema`, old, first: old },
-  { title: `${version} with the current schema`, old, first: present },
-])
-
-for (const { title, old, first } of cases) {
-  t.test(`jobs and locks survive an upgrade from ${title} and a rollback`, { skip: noPostgres ?? false }, async (t) => {
+for (const [creator, first] of Object.entries({ 'the previous release': old, 'this release': present })) {
+  const title = `jobs and locks survive an upgrade and a rollback, on a schema created by ${creator}`
+  t.test(title, { skip: noPostgres ?? false }, async (t) => {
     const server = await postgres()
     const pool = new pg.Pool({ connectionString: server.url })
     t.teardown(() => pool.end().then(() => server.remove()))

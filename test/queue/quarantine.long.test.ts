@@ -1,11 +1,9 @@
 import t, { type Test } from 'tap'
 import type { Delivery, Engine, NewJob } from '../../lib/queue/engine.js'
-import { schemaSql } from '../../lib/queue/postgres/schema.js'
 import { fileTimeoutMs } from '../fixtures/limits.js'
-import { releases } from '../fixtures/release.js'
 import { until } from '../fixtures/until.js'
-import { noPostgres, postgres, sql } from './fixtures/postgres.js'
-import { earlier, failure, job, receiving, success, TestSchema } from './postgres/fixtures/engines.js'
+import { noPostgres, postgres } from './fixtures/postgres.js'
+import { failure, job, receiving, releasedEngine, success, TestSchema } from './postgres/fixtures/engines.js'
 
 t.setTimeout(fileTimeoutMs)
 
@@ -31,7 +29,8 @@ t.test('quarantined jobs on PostgreSQL', { skip: noPostgres ?? false }, async (t
     const die = () => (tap.cut(), evict(schema, engine))
     return { engine, received, got, die, cut: () => tap.cut() }
   }
-  const afterCrashes = async (t: Test, jobs: readonly NewJob[], losses = 2, schema = new TestSchema(server.url)) => {
+  const afterCrashes = async (t: Test, jobs: readonly NewJob[], losses = 2) => {
+    const schema = new TestSchema(server.url)
     const { engine: producer } = await schema.open(t)
     await Promise.all(jobs.map((each) => producer.add(each)))
     for (let lost = 0; lost < losses; lost++) {
@@ -123,28 +122,25 @@ t.test('quarantined jobs on PostgreSQL', { skip: noPostgres ?? false }, async (t
     await until(async () => (await schema.sql('select from @.losses')).length === 0)
   })
 
-  for (const { version, commit } of releases.slice(2)) {
-    await t.test(`release ${version} runs a quarantined job, and a retry resets its lost-worker count`, async (t) => {
-      const old = await earlier(commit)
-      const schema = new TestSchema(server.url)
-      await sql(server.url, old.schemaSql(schema.name))
-      await sql(server.url, schemaSql(schema.name))
-      await afterCrashes(t, [job('a'), job('b')], 2, schema)
-      const theirs = await old.open({ connectionString: server.url }, { name: schema.name, keepMs: 60_000 })
-      t.teardown(() => theirs.close())
-      const taken = await receiving(theirs)
-      await until(() => taken.length === 2)
-      t.match(taken, [{ attempt: 3 }, { attempt: 3 }])
-      for (const delivery of taken.slice()) await theirs.bury(delivery, failure)
-      for (const token of ['a', 'b']) t.ok(await theirs.revive(token))
-      await until(() => taken.length === 4)
-      await theirs.close()
-      const lost = await worker(t, schema)
-      await lost.got(2)
-      await lost.die()
-      const { received, got } = await worker(t, schema)
-      await got(2)
-      t.match(received, [{ attempt: 2, isQuarantined: false }, { isQuarantined: false }])
-    })
-  }
+  await t.test('the previous release runs a quarantined job, and a retry resets its lost-worker count', async (t) => {
+    const { schema } = await afterCrashes(t, [job('a'), job('b')])
+    const { open } = await releasedEngine()
+    const theirs = await open({ connectionString: server.url }, { name: schema.name, keepMs: 60_000 })
+    t.teardown(() => theirs.close())
+    const taken = await receiving(theirs)
+    for (const at of [0, 1]) {
+      await until(() => taken.length > at)
+      t.match(taken[at], { attempt: 3, isQuarantined: true })
+      await theirs.bury(taken[at]!, failure)
+    }
+    for (const token of ['a', 'b']) t.ok(await theirs.revive(token))
+    await until(() => taken.length === 4)
+    await theirs.close()
+    const lost = await worker(t, schema)
+    await lost.got(2)
+    await lost.die()
+    const { received, got } = await worker(t, schema)
+    await got(2)
+    t.match(received, [{ attempt: 2, isQuarantined: false }, { isQuarantined: false }])
+  })
 })

@@ -17,6 +17,7 @@ export const statementTimeoutMs = 5_000
 const closeTimeoutMs = 1_000
 
 export const insufficientPrivilegeCode = '42501'
+export const deadlockCode = '40P01'
 
 /** Resolves to undefined instead of rejecting if the role lacks a privilege. */
 export function ignorePermissionError<T>(response: Promise<T>): Promise<T | undefined> {

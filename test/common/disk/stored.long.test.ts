@@ -1,6 +1,6 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { readFile } from 'node:fs/promises'
+import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { x as extract } from 'tar'
@@ -13,12 +13,14 @@ import * as telepathine from '../../../lib/index.js'
 import * as telepathineWork from '../../../lib/work/index.js'
 import { signedApp } from '../../apps/fixtures/hosts.js'
 import { deployKeys } from '../../apps/fixtures/keys.js'
+import { telepathine as runCommand } from '../../cli/fixtures/run.js'
 import { fileTimeoutMs } from '../../fixtures/limits.js'
-import { firstRelease, releasedModule, releasedPackage, releases } from '../../fixtures/release.js'
+import { releasedPackage, releases } from '../../fixtures/release.js'
 import { childEnv, loaderFlags } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
 import { World } from '../../fixtures/world.js'
 import { noPostgres, postgres, runClient } from '../../queue/fixtures/postgres.js'
+import { asRole, createRoles, outdatedDumps, restoreDump, runScript } from '../../queue/postgres/fixtures/dumps.js'
 import { copyOf, unwritten, written } from '../fixtures/written.js'
 
 t.setTimeout(fileTimeoutMs)
@@ -26,13 +28,13 @@ t.setTimeout(fileTimeoutMs)
 /** Whether a release is 1.2.0 or later, and so supports PostgreSQL, entities and schedules with IDs. */
 const isLater = ({ commit }: { commit: string }): boolean => releases.slice(2).some((each) => each.commit === commit)
 
-type Verifier = typeof ManifestVerifier
+/** Whether a stored queue contains the features that were added in 1.1.0. */
+type Additions = 'absent' | 'used'
 
-/**
- * How a test treats the queue features added in 1.1.0: they are `absent` from the stored queue, `used` by the release
- * that reads it, or `ignored` by that release.
- */
-type Additions = 'absent' | 'used' | 'ignored'
+/** Imports a module of the previous release. */
+async function importReleased<Module>(path: string): Promise<Module> {
+  return (await import(join(await releasedPackage(), 'dist/lib', path))) as Module
+}
 
 /** Opens a queue written by `fixtures/queue-writer.ts`, checks its stored outcomes, and runs its remaining jobs. */
 async function finishJobs(
@@ -71,8 +73,7 @@ async function finishJobs(
   t.equal(await work.retry(token('dead')), true)
   t.strictSame(await outcomeOf('dead'), ['a page', 1])
   if (additions === 'used') await useAdditions(t, work, queue, token)
-  const left = additions === 'ignored' ? ['after', 'before', 'limited', 'paused', 'timed'] : []
-  t.strictSame((await work.queues()).map(({ name }) => name).sort(), left, 'nothing else is left')
+  t.strictSame(await work.queues(), [], 'nothing else is left')
   return work
 }
 
@@ -155,83 +156,108 @@ for (const { version, commit } of releases) {
   t.test(`runs the jobs and reads the results in a file queue written by release ${version}`, async (t) => {
     const folder = t.testdir()
     await extract({ file: join(written, commit.slice(0, 7), 'queue.tar.gz'), cwd: folder })
-    const additions = commit === firstRelease.commit ? 'absent' : 'used'
+    const additions = version === '1.0.0' ? 'absent' : 'used'
     const work = await finishJobs(t, folder, telepathine, telepathineWork, additions)
     if (isLater({ commit })) await findEntityAndSchedule(t, work)
   })
 }
 
-for (const { version, commit } of releases.filter(isLater)) {
-  const options = { skip: noPostgres ?? false, timeout: 120_000 }
-  t.test(`reads everything in a restored PostgreSQL dump of a queue from release ${version}`, options, async (t) => {
-    const folder = t.testdir()
-    await extract({ file: join(written, commit.slice(0, 7), 'postgres.tar.gz'), cwd: folder })
-    const server = await postgres()
-    t.teardown(() => server.remove())
-    await runClient('psql', ['--set=ON_ERROR_STOP=1', `--file=${join(folder, 'dump.sql')}`, server.url])
-    await findEntityAndSchedule(t, await finishJobs(t, folder, telepathine, telepathineWork, 'used', server.url))
-  })
-}
+t.test('restored PostgreSQL dumps', { skip: noPostgres ?? false, timeout: fileTimeoutMs }, async (t) => {
+  const server = await postgres()
+  t.teardown(() => server.remove())
+  await createRoles(server)
+  const readEverything = async (t: Test, folder: string, url: string): Promise<void> =>
+    findEntityAndSchedule(t, await finishJobs(t, folder, telepathine, telepathineWork, 'used', url))
 
-for (const { version, commit } of releases) {
-  t.test(`release ${version} runs the jobs in a file queue written by the current code`, async (t) => {
-    const folder = t.testdir()
-    const writer = join(import.meta.dirname, '../../fixtures/queue-writer.ts')
-    const sources = join(import.meta.dirname, '../../../lib')
-    const child = spawn(process.execPath, [...loaderFlags, writer, sources, folder], {
-      env: childEnv(),
-      stdio: 'inherit',
+  for (const { version } of releases.filter(isLater)) {
+    // Only an outdated schema needs its owner.
+    const role = outdatedDumps.some((outdated) => outdated === version) ? 'keeper' : 'plain'
+    await t.test(`the role ${role} reads everything in a queue from release ${version}`, async (t) => {
+      const { schema, folder } = await restoreDump(t, server, version)
+      await readEverything(t, folder, asRole(schema, role).url)
     })
-    await once(child, 'exit')
-    const before = join(await releasedPackage(commit), 'dist/lib')
-    const old = (await import(join(before, 'index.js'))) as typeof telepathine
-    const oldWork = (await import(join(before, 'work/index.js'))) as typeof telepathineWork
-    await finishJobs(t, folder, old, oldWork, commit === firstRelease.commit ? 'ignored' : 'used')
+  }
+
+  for (const version of outdatedDumps) {
+    await t.test(`a role that cannot upgrade a queue from release ${version} is told what to do`, async (t) => {
+      const { schema, folder } = await restoreDump(t, server, version)
+      const { url } = asRole(schema, 'plain')
+      const dump = async (): Promise<string> => {
+        const file = join(folder, 'again.sql')
+        await runClient('pg_dump', [`--file=${file}`, schema.url])
+        // These lines contain a random key.
+        return (await readFile(file, 'utf8')).replaceAll(/^\\(un)?restrict .*/gm, '')
+      }
+      const before = await dump()
+      await t.rejects(telepathineWork.openQueue(url), {
+        code: 'ERR_QUEUE',
+        message:
+          'PostgreSQL: the schema "telepathine" is outdated and cannot be upgraded (permission denied for schema ' +
+          'telepathine): have its owner run the SQL that "telepathine sql telepathine" prints',
+      })
+      t.ok((await dump()) === before, 'the database is unchanged')
+
+      const script = join(folder, 'upgrade.sql')
+      await writeFile(script, (await runCommand(t, ['sql', 'telepathine'])).stdout)
+      await runScript(script, asRole(schema, 'keeper'))
+      await readEverything(t, folder, url)
+    })
+  }
+})
+
+t.test('the previous release runs the jobs in a file queue written by the current code', async (t) => {
+  const folder = t.testdir()
+  const writer = join(import.meta.dirname, '../../fixtures/queue-writer.ts')
+  const sources = join(import.meta.dirname, '../../../lib')
+  const child = spawn(process.execPath, [...loaderFlags, writer, sources, folder], {
+    env: childEnv(),
+    stdio: 'inherit',
   })
-}
+  await once(child, 'exit')
+  const old = await importReleased<typeof telepathine>('index.js')
+  const oldWork = await importReleased<typeof telepathineWork>('work/index.js')
+  await finishJobs(t, folder, old, oldWork, 'used')
+})
 
-for (const { version, commit } of releases) {
-  t.test(`release ${version} reads the files that the current code writes`, async (t) => {
-    const old = {
-      ...(await releasedModule<{ Snapshot: typeof Snapshot }>(commit, 'host', 'snapshot.js')),
-      ...(await releasedModule<Record<'Trust' | 'ManifestVerifier', Verifier>>(commit, 'apps', 'manifest.js')),
-      ...(await releasedModule<{ Store: typeof VersionStore }>(commit, 'apps', 'store.js')),
-      ...(await releasedModule<{ Orders: typeof CommandStore }>(commit, 'apps', 'orders.js')),
-    }
-    const folder = t.testdir()
-    const memory = { incarnation: 1_800_000_000_000, peers: ['127.0.0.1:9000', '[::1]:9001'] }
-    const snapshotOf = (Kind: typeof Snapshot): Snapshot =>
-      new Kind(join(folder, 'snapshot.json'), new World().clock, () => memory, t.error)
-    await snapshotOf(Snapshot).flush()
-    t.strictSame(await snapshotOf(old.Snapshot).load(), memory)
+t.test('the previous release reads the files that the current code writes', async (t) => {
+  const old = {
+    ...(await importReleased<{ Snapshot: typeof Snapshot }>('host/snapshot.js')),
+    ...(await importReleased<{ ManifestVerifier: typeof ManifestVerifier }>('apps/bundle/manifest.js')),
+    ...(await importReleased<{ VersionStore: typeof VersionStore }>('apps/bundle/version-store.js')),
+    ...(await importReleased<{ CommandStore: typeof CommandStore }>('apps/rollout/command-store.js')),
+  }
+  const folder = t.testdir()
+  const memory = { incarnation: 1_800_000_000_000, peers: ['127.0.0.1:9000', '[::1]:9001'] }
+  const snapshotOf = (Kind: typeof Snapshot): Snapshot =>
+    new Kind(join(folder, 'snapshot.json'), new World().clock, () => memory, t.error)
+  await snapshotOf(Snapshot).flush()
+  t.strictSame(await snapshotOf(old.Snapshot).load(), memory)
 
-    const keys = deployKeys()
-    const store = new VersionStore(
-      join(folder, 'apps'),
-      new ManifestVerifier([keys.publicKey], 'telepathine'),
-      () => false,
-    )
-    const { signed, archive } = await signedApp(t, { 'w.js': 'a worker' }, 'zoo', 1, keys.privateKey)
-    const kept = store.verify(signed)
-    await using receiver = await store.receive(kept.manifest)
-    await receiver.write(archive)
-    await receiver.finish()
-    await store.save(kept)
-    const OldVerifier = commit === firstRelease.commit ? old.Trust : old.ManifestVerifier
-    const oldStore = new old.Store(join(folder, 'apps'), new OldVerifier([keys.publicKey], 'telepathine'), () => false)
-    await oldStore.open()
-    t.match(oldStore.all, [{ hash: kept.hash, manifest: kept.manifest }])
-    t.equal(await readFile(join(await oldStore.ensureUnpacked(kept.manifest), 'w.js'), 'utf8'), 'a worker')
+  const keys = deployKeys()
+  const store = new VersionStore(
+    join(folder, 'apps'),
+    new ManifestVerifier([keys.publicKey], 'telepathine'),
+    () => false,
+  )
+  const { signed, archive } = await signedApp(t, { 'w.js': 'a worker' }, 'zoo', 1, keys.privateKey)
+  const kept = store.verify(signed)
+  await using receiver = await store.receive(kept.manifest)
+  await receiver.write(archive)
+  await receiver.finish()
+  await store.save(kept)
+  const oldVerifier = new old.ManifestVerifier([keys.publicKey], 'telepathine')
+  const oldStore = new old.VersionStore(join(folder, 'apps'), oldVerifier, () => false)
+  await oldStore.open()
+  t.match(oldStore.all, [{ hash: kept.hash, manifest: kept.manifest }])
+  t.equal(await readFile(join(await oldStore.ensureUnpacked(kept.manifest), 'w.js'), 'utf8'), 'a worker')
 
-    const want = { run: true, order: '0'.repeat(16), at: 1, peers: 2, hash: kept.hash, version: 1 }
-    const orders = new CommandStore(join(folder, 'orders.json'))
-    await orders.load(1)
-    t.ok(orders.setIfNewer('zoo/w', want))
-    orders.markProven('zoo/w', want.order)
-    await orders.close()
-    const oldOrders = new old.Orders(join(folder, 'orders.json'))
-    await oldOrders.load(1)
-    const added = isLater({ commit }) ? { ran: [] } : {}
-    t.strictSame([...oldOrders.all], [['zoo/w', { want, isProven: true, ...added }]])
-  })
-}
+  const want = { run: true, order: '0'.repeat(16), at: 1, peers: 2, hash: kept.hash, version: 1 }
+  const orders = new CommandStore(join(folder, 'orders.json'))
+  await orders.load(1)
+  t.ok(orders.setIfNewer('zoo/w', want))
+  orders.markProven('zoo/w', want.order)
+  await orders.close()
+  const oldOrders = new old.CommandStore(join(folder, 'orders.json'))
+  await oldOrders.load(1)
+  t.strictSame([...oldOrders.all], [['zoo/w', { want, isProven: true, ran: [] }]])
+})

@@ -7,7 +7,7 @@ import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { Relay } from '../../fixtures/relay.js'
 import { until } from '../../fixtures/until.js'
 import { noPostgres, password, postgres, sql } from '../fixtures/postgres.js'
-import { earlier, job, success, TestSchema } from './fixtures/engines.js'
+import { job, TestSchema } from './fixtures/engines.js'
 
 t.setTimeout(fileTimeoutMs)
 
@@ -162,24 +162,5 @@ t.test('with a read-only PostgreSQL server', { skip: noPostgres ?? false }, asyn
     )
     await until(() => sizes.size === 4)
     t.strictSame(new Set(sizes.values()), new Set([600_000]))
-  })
-
-  await t.test("a rejected write leaves no failed transaction open on release 1.2.0's schema", async (t) => {
-    const role = await newRole()
-    const schema = `telepathine_${role.name}`
-    await sql(
-      server.url,
-      `${(await earlier()).schemaSql(role.name)}; grant usage on schema ${schema} to ${role.name};
-      grant all on all tables in schema ${schema} to ${role.name};
-      grant all on all sequences in schema ${schema} to ${role.name};
-      alter role ${role.name} set default_transaction_isolation = serializable`,
-    )
-    const engine = await open({ connectionString: role.url }, { name: role.name, keepMs: 60_000 })
-    t.teardown(() => engine.close())
-    t.equal(engine.setup.version, 1)
-    const write = () => engine.values.replace('g', 'k', 0, success)
-    await role.setReadOnly(true)
-    await untilRefused(write)
-    for (let n = 0; n < 5; n++) t.match(await errorOf(write()), refusal)
   })
 })

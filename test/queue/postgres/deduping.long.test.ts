@@ -4,8 +4,8 @@ import type { DedupedJob, Delivery, Engine } from '../../../lib/queue/engine.js'
 import { createTransactions } from '../../../lib/queue/postgres/transactions.js'
 import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { until } from '../../fixtures/until.js'
-import { noPostgres, password, postgres } from '../fixtures/postgres.js'
-import { earlier, failure, job, receiving, success, TestSchema } from './fixtures/engines.js'
+import { noPostgres, postgres } from '../fixtures/postgres.js'
+import { failure, job, receiving, releasedEngine, success, TestSchema } from './fixtures/engines.js'
 
 t.setTimeout(fileTimeoutMs)
 
@@ -18,7 +18,7 @@ const inputsOf = (deliveries: readonly Delivery[]): string[] =>
   deliveries.map(({ bytes }) => Buffer.from(bytes).toString())
 
 t.test('job deduplication on PostgreSQL', { skip: noPostgres ?? false }, async (t) => {
-  const [server, released] = await Promise.all([postgres(), earlier()])
+  const [server, released] = await Promise.all([postgres(), releasedEngine()])
   t.teardown(() => server.remove())
 
   const setUp = async (t: Test) => {
@@ -144,7 +144,7 @@ t.test('job deduplication on PostgreSQL', { skip: noPostgres ?? false }, async (
     await until(() => received.length === 1)
   })
 
-  await t.test('a worker on release 1.2.0 starts a duplicate job only after the running one has ended', async (t) => {
+  await t.test('a worker on the previous release starts a duplicate job only after the running one', async (t) => {
     const schema = new TestSchema(server.url)
     const old = await released.open({ connectionString: server.url }, { name: schema.name, keepMs: 60_000 })
     t.teardown(() => old.close())
@@ -154,9 +154,9 @@ t.test('job deduplication on PostgreSQL', { skip: noPostgres ?? false }, async (
     const endings = [
       (it: Delivery) => old.finish(it, success),
       (it: Delivery) => old.bury(it, failure),
-      (it: Delivery) => old.control?.cancel(it.token, failure),
+      (it: Delivery) => old.control?.cancel(it.token, failure).then(() => old.finish(it, success)),
     ]
-    // Close the current engine, so that the 1.2.0 engine has to unblock each waiting duplicate without help.
+    // Close the current engine, so that the other one has to unblock each waiting duplicate without help.
     await engine.close()
     for (const [at, end] of endings.entries()) {
       await until(() => received.length === at + 1)
@@ -182,17 +182,5 @@ t.test('job deduplication on PostgreSQL', { skip: noPostgres ?? false }, async (
     const left = () => schema.sql<{ id: string }>('select id from @.blobs union all select id from @.dedupes')
     await until(async () => (await left()).length === 2)
     t.strictSame(await left(), [{ id: 'last' }, { id: 'id' }])
-  })
-
-  await t.test('the dedupe option is rejected on an old schema if the role is not allowed to upgrade it', async (t) => {
-    const schema = new TestSchema(server.url)
-    await schema.sql(released.schemaSql(schema.name))
-    const grants = [...released.schemaSql(schema.name).matchAll(/^-- +(grant .*)<role>;$/gm)]
-    await schema.sql(`create role plain login password '${password}';${grants.map(([, it]) => `${it}plain;`).join('')}`)
-    const asPlain = Object.assign(new TestSchema(server.url.replace('//telepathine:', '//plain:')), {
-      name: schema.name,
-    })
-    const { engine } = await asPlain.open(t)
-    await t.rejects(engine.deduping.add(deduped('a')), { code: 'ERR_OPTION', message: /requires an upgrade/ })
   })
 })

@@ -6,16 +6,14 @@ import { contract } from '../fixtures/contract.js'
 import { controlContract, type ForgetfulQueue } from '../fixtures/control-contract.js'
 import { dedupeContract } from '../fixtures/dedupe-contract.js'
 import { lockContract } from '../fixtures/lock-contract.js'
-import { noPgbouncer, noPostgres, password, serverBy, sql } from '../fixtures/postgres.js'
+import { noPgbouncer, noPostgres, serverBy, sql } from '../fixtures/postgres.js'
 import { valueContract } from '../fixtures/value-contract.js'
-import { earlier } from './fixtures/engines.js'
 
 /**
  * The test variant, from the command line. By default, the engines connect directly and run in this thread, which is
  * much faster than using worker threads.
- * - `pgbouncer` connects through PgBouncer, and `distant` through a proxy that adds latency. Both run each engine in a
- *   worker thread, as in production.
- * - `old-schema` uses the SQL functions of release 1.2.0, as a role that isn't allowed to upgrade them.
+ * `pgbouncer` connects through PgBouncer, and `distant` through a proxy that adds latency. Both run each engine in a
+ * worker thread, as in production.
  */
 const [variant] = process.argv.slice(2)
 const route = variant === 'pgbouncer' || variant === 'distant' ? variant : 'postgres'
@@ -26,23 +24,16 @@ t.setTimeout(fileTimeoutMs)
 t.test('a queue on PostgreSQL', { skip }, async (t) => {
   const server = await serverBy(route)
   t.teardown(() => server.remove())
-  const released = variant === 'old-schema' ? await earlier() : undefined
-  const url = variant === 'old-schema' ? server.url.replace('//telepathine:', '//plain:') : server.url
-  await sql(server.url, `create role plain login password '${password}'`)
+  const { url } = server
   let queues = 0
   const newQueue = async (keepMs = 3_600_000): Promise<ForgetfulQueue> => {
     const name = `q-${++queues}`
-    if (released !== undefined) {
-      const text = released.schemaSql(name)
-      const grants = [...text.matchAll(/^-- +(grant .*)<role>;$/gm)].map(([, grant]) => `${grant}plain;`)
-      await sql(server.url, text + grants.join(''))
-    }
     const openHere = async () => new Queue('postgres://', await open({ connectionString: url }, { name, keepMs }))
     return {
       open: route === 'postgres' ? openHere : () => openQueue(url, { name, keep: keepMs }),
       remove: async () => undefined,
       forget: async (token) => {
-        await sql(server.url, `update "telepathine_${name}".jobs set due = 0 where token = $1`, [token])
+        await sql(url, `update "telepathine_${name}".jobs set due = 0 where token = $1`, [token])
       },
     }
   }
@@ -52,8 +43,7 @@ t.test('a queue on PostgreSQL', { skip }, async (t) => {
   t.test('passes the contract tests for cancellation, pausing, rate limits and dependencies', (t) =>
     controlContract(t, newQueue),
   )
-  if (released === undefined)
-    t.test('passes the contract tests for deduplication', async (t) => dedupeContract(t, await newQueue()))
+  t.test('passes the contract tests for deduplication', async (t) => dedupeContract(t, await newQueue()))
   t.test('passes the contract tests for locks', async (t) => lockContract(t, (await newQueue()).open))
   t.test('passes the contract tests for key-value storage', async (t) => valueContract(t, (await newQueue()).open))
 })

@@ -6,13 +6,8 @@ import { PgLocks } from '../../../lib/queue/postgres/locks.js'
 import { reconcileIntervalMs, type BatchRunner } from '../../../lib/queue/postgres/batch-runner.js'
 import { groupEvents, type BatchArguments, toHex } from '../../../lib/queue/postgres/wire.js'
 
-/**
- * Simulates processes that compete for one lock without notifications, on virtual time. Each statement takes 1 ms.
- *
- * @param reportsPlaces whether the server reports each waiter's position in the lock's queue. The SQL functions before
- *   version 4 don't.
- */
-function sharedLock(t: Test, count: number, reportsPlaces = true) {
+/** Simulates processes that compete for one lock without notifications, on virtual time. Each statement takes 1 ms. */
+function sharedLock(t: Test, count: number) {
   const clock = sinon.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'setInterval', 'clearInterval'] })
   const now = sinon.stub(systemClock, 'now').callsFake(() => clock.now)
   t.teardown(() => (now.restore(), clock.restore()))
@@ -28,7 +23,7 @@ function sharedLock(t: Test, count: number, reportsPlaces = true) {
       if (ahead < 0) line.push({ process, id, turn: ++turns })
       const head = line[0] as (typeof line)[number]
       if (head.process === process) return [['granted', head.id, head.turn]]
-      return ahead > 0 && reportsPlaces ? [['behind', id, head.turn, ahead]] : []
+      return ahead > 0 ? [['behind', id, head.turn, ahead]] : []
     })
   }
   const processes = Array.from({ length: count }, (_, process) => {
@@ -60,15 +55,9 @@ function sharedLock(t: Test, count: number, reportsPlaces = true) {
   return { clock, counts, request }
 }
 
-for (const [count, reportsPlaces] of [
-  [3, true],
-  [20, true],
-  [100, true],
-  [3, false],
-] as const) {
-  const where = `${count} processes${reportsPlaces ? '' : ', on an older schema'}`
-  t.test(`waiters acquire a released lock promptly and with little polling (${where})`, async (t) => {
-    const { clock, counts, request } = sharedLock(t, count, reportsPlaces)
+for (const count of [3, 20, 100]) {
+  t.test(`waiters acquire a released lock promptly and with little polling (${count} processes)`, async (t) => {
+    const { clock, counts, request } = sharedLock(t, count)
     await request(200, 14)
     await clock.tickAsync(200 * 25 - clock.now)
     t.equal(counts.holders, 200)

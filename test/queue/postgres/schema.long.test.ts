@@ -4,24 +4,24 @@ import pg from 'pg'
 import t, { type Test } from 'tap'
 import * as presentCore from '../../../lib/index.js'
 import { schemaSql } from '../../../lib/queue/postgres/schema.js'
-import { functionsVersion, type SchemaInfo } from '../../../lib/queue/postgres/wire.js'
 import * as presentWork from '../../../lib/work/index.js'
 import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { releasedPackage } from '../../fixtures/release.js'
 import { captureWarnings } from '../../fixtures/warnings.js'
-import { noPostgres, password, postgres, sql } from '../fixtures/postgres.js'
-import { earlier, firstWithStores, TestSchema } from './fixtures/engines.js'
+import { noPostgres, postgres, sql } from '../fixtures/postgres.js'
+import { asRole, createRoles, grantToPlain, restoreDump } from './fixtures/dumps.js'
+import { releasedEngine, TestSchema } from './fixtures/engines.js'
 
 t.setTimeout(fileTimeoutMs)
 
 const present = { ...presentCore, ...presentWork }
-const lib = join(await releasedPackage(firstWithStores), 'dist/lib')
+const lib = join(await releasedPackage(), 'dist/lib')
 const old = {
   ...(await import(join(lib, 'index.js'))),
   ...(await import(join(lib, 'work/index.js'))),
 } as typeof present
 
-async function start(t: Test, release: typeof present, url: string, { name }: TestSchema) {
+async function start(t: Test, release: typeof present, { url, name }: TestSchema) {
   const queue = await release.openQueue(url, { name })
   const peer = new release.Telepathine(0, () => queue.peers())
   const work = new release.Dispatcher(peer, { queue })
@@ -31,15 +31,12 @@ async function start(t: Test, release: typeof present, url: string, { name }: Te
     await queue.close()
   })
   await peer.start().joined()
-  return { url, queue, work, version: (queue.engine.setup as SchemaInfo).version }
+  return { url, queue, work }
 }
 
 type Member = Awaited<ReturnType<typeof start>>
 
-/**
- * Checks that two processes can work together using deduplication, transactional enqueues, stores and locks. This
- * covers the features that version 1 of the SQL functions lacks.
- */
+/** Checks that two processes can work together using deduplication, transactional enqueues, stores and locks. */
 async function cooperate(t: Test, producer: Member, worker: Member, name: string): Promise<void> {
   const { work, queue, url } = producer
   const deduped = await work.enqueue(name, 'a', { dedupe: 'id' })
@@ -59,35 +56,31 @@ async function cooperate(t: Test, producer: Member, worker: Member, name: string
   t.ok((await tokenOf(producer)) < (await tokenOf(worker)))
 }
 
-t.test('sharing a schema with release 1.3.0', { skip: noPostgres ?? false }, async (t) => {
-  const [server, first, second] = await Promise.all([postgres(), earlier(), earlier(firstWithStores)])
+t.test('sharing a schema with the previous release', { skip: noPostgres ?? false }, async (t) => {
+  const [server, released] = await Promise.all([postgres(), releasedEngine()])
   t.teardown(() => server.remove())
-  await sql(server.url, `create role plain login password '${password}'`)
-  const plainUrl = server.url.replace('//telepathine:', '//plain:')
-  /**
-   * Creates a schema and applies the upgrades. The role `plain` is granted its privileges only once, before any
-   * upgrade.
-   */
-  const migrated = async (create: typeof schemaSql, ...upgrades: (typeof schemaSql)[]): Promise<TestSchema> => {
+  await createRoles(server)
+  const created = async (create: typeof schemaSql): Promise<TestSchema> => {
     const schema = new TestSchema(server.url)
-    const grants = [...create(schema.name).matchAll(/^-- +(grant .*)<role>;$/gm)].map(([, grant]) => `${grant}plain;`)
     await sql(server.url, create(schema.name))
-    await schema.sql(`revoke all on all functions in schema @ from public; ${grants.join('')}`)
-    for (const upgrade of upgrades) await sql(server.url, upgrade(schema.name))
+    await grantToPlain(schema)
+    return schema
+  }
+  const upgraded = async (t: Test): Promise<TestSchema> => {
+    const { schema } = await restoreDump(t, server, '1.2.0')
+    await sql(schema.url, schemaSql(schema.name))
     return schema
   }
 
-  for (const [origin, version, migrate] of [
-    ['from 1.3.0', 2, () => migrated(second.schemaSql)],
-    ['from this release', functionsVersion, () => migrated(schemaSql)],
-    ['upgraded from 1.2.0', functionsVersion, () => migrated(first.schemaSql, schemaSql)],
-    ['upgraded and rolled back', functionsVersion, () => migrated(second.schemaSql, schemaSql, second.schemaSql)],
-  ] as const) {
+  for (const [origin, create] of Object.entries({
+    'created by the previous release': () => created(released.schemaSql),
+    'created by this release': () => created(schemaSql),
+    'upgraded from version 1': upgraded,
+  })) {
     await t.test(`both releases interoperate under a role that cannot migrate (schema ${origin})`, async (t) => {
-      const schema = await migrate()
+      const plain = asRole(await create(t), 'plain')
       const warnings = await captureWarnings(async () => {
-        const [ours, theirs] = [await start(t, present, plainUrl, schema), await start(t, old, plainUrl, schema)]
-        t.strictSame([ours.version, theirs.version], [version, 2])
+        const [ours, theirs] = [await start(t, present, plain), await start(t, old, plain)]
         await cooperate(t, ours, theirs, 'down')
         await cooperate(t, theirs, ours, 'up')
       })
@@ -95,19 +88,11 @@ t.test('sharing a schema with release 1.3.0', { skip: noPostgres ?? false }, asy
     })
   }
 
-  await t.test('the schema owner can upgrade it while a process on release 1.3.0 is running', async (t) => {
-    const schema = new TestSchema(server.url)
-    const [theirs, ours] = [await start(t, old, server.url, schema), await start(t, present, server.url, schema)]
-    t.equal(ours.version, functionsVersion)
+  await t.test('both releases interoperate if the previous one started before the schema was upgraded', async (t) => {
+    const { schema } = await restoreDump(t, server, '1.3.0')
+    const theirs = await start(t, old, asRole(schema, 'plain'))
+    const ours = await start(t, present, asRole(schema, 'keeper'))
     await cooperate(t, ours, theirs, 'down')
     await cooperate(t, theirs, ours, 'up')
-  })
-
-  await t.test("the queue opens while a migration tool's transaction is still uncommitted", async (t) => {
-    const schema = await migrated(second.schemaSql)
-    const tool = await schema.connect()
-    t.teardown(() => tool.end())
-    await tool.query(`begin; ${schemaSql(schema.name)}`)
-    t.equal((await schema.open(t)).engine.setup.version, 2)
   })
 })
