@@ -86,20 +86,6 @@ export class Store<V = unknown> {
    *   `change` isn't a function; `ERR_BUSY` after 1,000 consecutive conflicts with other processes; or `ERR_TOO_LARGE`.
    *   The value is left unchanged.
    */
-  update<Next extends V | undefined>(
-    key: string,
-    change: (old: V | undefined) => Next,
-    expiresAt: number | ((present: number | undefined) => number | undefined) | undefined,
-  ): Promise<Next>
-  /**
-   * Atomically replaces a key's value with the result of `change`. The expiration time is unchanged unless you pass
-   * `expiresAt`, as Unix time in milliseconds.
-   */
-  update<Next extends V | undefined>(
-    key: string,
-    change: (old: V | undefined) => Next,
-    expiresAt?: number,
-  ): Promise<Next>
   async update<Next extends V | undefined>(
     key: string,
     change: (old: V | undefined) => Next,
