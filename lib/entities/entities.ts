@@ -14,7 +14,7 @@ import type { EntityStats } from '../work/routing/entity-stats.js'
 import { EntityCaller } from './client/calls.js'
 import { EntityListener, type EntityClientDeps } from './client/listener.js'
 import { ShardRouter } from './client/routes.js'
-import { callOwner, listKeys } from './client/stored-states.js'
+import { listKeys } from './client/stored-states.js'
 import { type ResolvedDefinition, getDefinition } from './definition.js'
 import { EntityHost, type HostSetup } from './host/host.js'
 import {
@@ -193,9 +193,8 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
    * @throws Rejects with the same errors as a method call. See {@link Entities.get}.
    */
   async read(key: string, options?: EntityCallOptions): Promise<StoredEntity | undefined> {
-    return (await callOwner(this.#client, checkKey(key), AdminMethod.read, parseEntityCallOptions(options))) as
-      | StoredEntity
-      | undefined
+    const stored = await this.#client.calls.call(checkKey(key), AdminMethod.read, [], parseEntityCallOptions(options))
+    return stored as StoredEntity | undefined
   }
 
   /**
@@ -206,12 +205,13 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
    * @throws Rejects with the same errors as a method call. See {@link Entities.get}.
    */
   async delete(key: string, options?: EntityCallOptions): Promise<boolean> {
-    return (await callOwner(
-      this.#client,
+    const existed = await this.#client.calls.call(
       checkKey(key),
       AdminMethod.delete,
+      [],
       parseEntityCallOptions(options),
-    )) as boolean
+    )
+    return existed as boolean
   }
 
   /** Statistics for this entity type on this peer. */

@@ -157,8 +157,8 @@ export class Placement {
 export interface HostAdvertisement {
   readonly store: string
   /**
-   * The database ID, which distinguishes copies of a database from each other. Empty if it is unknown, as it is for
-   * hosts on release 1.2.0.
+   * The database ID, which distinguishes copies of a database from each other. Empty if the engine has none, or if the
+   * host's database role isn't allowed to read it.
    */
   readonly place: string
   /**

@@ -442,8 +442,7 @@ export interface EngineControl {
    * dependencies are recorded with the job. If this resolves to `waits`, the job has gone back to the queue, and this
    * process must not run it.
    *
-   * @param after the job's dependencies. They are passed in because the engine has no record of them for a job that an
-   *   earlier release stored.
+   * @param after the job's dependencies. They are passed in because a stored job may lack the engine's links to them.
    */
   readiness(delivery: Delivery, after: JobDependencies): Promise<DependencyReadiness>
 }

@@ -7,7 +7,7 @@
  * \0rate <service>  version, Unix time of the last rate-limited start
  * ```
  *
- * These names can't collide with the name of a schedule. Workers on release 1.1.0 read and write the same records.
+ * These names can't collide with the name of a schedule.
  */
 import { Packr } from 'msgpackr/pack'
 import { TelepathineError } from '../common/errors.js'
@@ -18,8 +18,8 @@ const maxRecordBytes = 512 << 10
 export const pausesRecordName = '\0pauses'
 export const limitsRecordName = '\0limits'
 /**
- * How often a worker polls for changed pause states and rate limits. Polling is needed because peers on release 1.1.0
- * change them without sending a notification.
+ * How often a worker polls for changed pause states and rate limits. Polling is needed because the notification of a
+ * change can be lost.
  */
 export const controlsPollIntervalMs = 5_000
 

@@ -165,7 +165,7 @@ function checkLockName(name: unknown): void {
   if (!isName) throw invalidArgument('lock name', name, `a string of 1 to ${maxNameBytes} bytes`, 'ERR_KEY')
   if (name.isWellFormed()) return
   // Encoding turns lone surrogates into U+FFFD, so different names can collide. Only warn, because changing the
-  // encoding would let an earlier release hold the same lock at the same time.
+  // encoding would let a process on release 1.9.0 hold the same lock at the same time.
   const cause =
     `lock name should not contain a lone surrogate, got ${describeValue(name)}; ` +
     'different names can map to the same lock'

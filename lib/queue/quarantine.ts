@@ -4,7 +4,7 @@
  * quarantined jobs one at a time.
  *
  * Quarantined jobs are sorted after all other jobs in the queue, below the lowest priority. The search for ordinary
- * jobs therefore never has to skip them, and earlier releases treat them as low-priority jobs.
+ * jobs therefore never has to skip them.
  */
 import type { Timers } from '../common/async/timers.js'
 

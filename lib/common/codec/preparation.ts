@@ -3,8 +3,8 @@ import { TelepathineError } from '../errors.js'
 import { toLocalRealm } from './realms.js'
 
 /**
- * Maximum nesting depth of a value in MessagePack, which the decoders of all releases enforce. An array or object takes
- * one level, a Set, Error or RegExp takes two, and a Map takes three.
+ * Maximum nesting depth of a value in MessagePack, which the decoder enforces. An array or object takes one level, a
+ * Set, Error or RegExp takes two, and a Map takes three.
  */
 export const maxDepth = 100
 
@@ -37,8 +37,8 @@ interface CachedPart {
 }
 
 /**
- * Converts a value to a form that the encoder can write and every release can decode. Only the nested values that
- * change, and their containers, are copied.
+ * Converts a value to a form that the encoder can write and the decoder can read. Only the nested values that change,
+ * and their containers, are copied.
  *
  * @throws TelepathineError `ERR_VALUE`, naming the nested value that can't be encoded, or `ERR_TOO_LARGE` if the value
  *   is far larger than `maxBytes`
@@ -63,9 +63,9 @@ class ValuePreparer {
   #minEncodedBytes = 0
   #preparedCache: Map<object, CachedPart> | undefined
   /**
-   * Whether the traversal is inside the `toJSON` result of an Error or another built-in type. For compatibility with
-   * earlier releases, unsupported values aren't rejected there: functions are encoded as undefined, and any object as a
-   * plain object.
+   * Whether the traversal is inside the `toJSON` result of an Error or another built-in type. Unsupported values aren't
+   * rejected there, or the errors of other libraries could not be sent: functions are encoded as undefined, and any
+   * object as a plain object.
    */
   #isLenient = false
 

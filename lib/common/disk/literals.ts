@@ -21,7 +21,7 @@ const unambiguousEscape = /^\\(?:[\\"'/\r\n\u2028\u2029]|u\w{4})/
 const ambiguousEscape = /^\\(?:[nrt]|x\w\w)/
 const windowsPathStart = /^(?:[A-Za-z]:|\.\.?)\\/
 const pathSettingName = /^(?:data|apps|deployKey|persistShared|socketdir)$/
-/** Settings that all peers must parse identically, regardless of their release. */
+/** Settings that all peers must parse identically. Correcting them here would cut off peers on release 1.9.0. */
 const clusterWideSettingName = /^(?:network|cluster)$/
 
 /**

@@ -72,8 +72,8 @@ async function parseCron(written: string, timeZone: string, wall: number): Promi
 const cronFieldMaxima = [59, 59, 23, 31, 12, 6, 9_999]
 
 /**
- * Expands cron steps such as `0/15` to ranges such as `0-59/15`. This is for peers on release 1.1.0, which stop running
- * all schedules if one of them uses the short form.
+ * Expands cron steps such as `0/15` to ranges such as `0-59/15`. The cron parser rejects the short form. Stored
+ * definitions contain the result and are compared as bytes, so it must not change.
  */
 function expandCronSteps(cron: string): string {
   let at = cron.trim().split(/\s+/).length === 5 ? 1 : 0

@@ -165,8 +165,8 @@ export class EngineEntityStore implements EntityStore {
   async #holdLeases(): Promise<void> {
     const { clock, values, groups, events, onError } = this.#deps
     const { signal } = this.#endController
-    // If another process uses the same peer name, set `waitsForLease`. Otherwise, a host on release 1.2.0 with that
-    // name would revoke this lease immediately.
+    // If another process uses the same peer name, set `waitsForLease`. Other hosts then wait for this lease to expire,
+    // instead of revoking it when the other process's port closes.
     const value = (): LeaseValue => ({
       ...this.#ownLease,
       waitsForLease: this.#ownLease.waitsForLease || this.#otherLeases.hasNameConflict,

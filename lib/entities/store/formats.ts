@@ -36,7 +36,7 @@ export interface LeaseValue {
   readonly waitsForLease: boolean
   /** Distinguishes a queue directory from copies of it; see `lib/queue/identity.ts`. */
   readonly place: string
-  /** Identifies where the lease holder listens; see `lib/work/listener-id.ts`. Empty for hosts on release 1.2.0. */
+  /** Identifies where the lease holder listens; see `lib/work/listener-id.ts`. Empty if the stored lease lacks it. */
   readonly site: string
   /** The incarnation of the peer that holds the lease. */
   readonly incarnation: number
@@ -68,8 +68,8 @@ export function encodeLease({ peer, host, leaseMs, waitsForLease, place, site, i
 }
 
 /**
- * Decodes a lease. Release 1.2.0 doesn't store the incarnation as a field, so for its leases, the incarnation is parsed
- * from the host ID, where it follows the peer name.
+ * Decodes a lease. A stored lease may lack the last three fields, in which case the incarnation is parsed from the host
+ * ID, where it follows the peer name.
  */
 export function decodeLease(bytes: Uint8Array): LeaseValue {
   const [peer, host, leaseMs, waitsForLease, place = '', site = '', incarnation = Number(host.split(' ')[1])] =

@@ -27,8 +27,8 @@ const jobIdArgument = 'x-dead-letter-routing-key'
  * The queue's TTL equals the retention time for outcomes, and each declaration resets it. It is therefore redeclared
  * while its job is held, and when the job is settled.
  *
- * The queues are declared without a type, as in earlier releases, so a virtual host's default type can make them quorum
- * queues.
+ * The queues are declared without a type, because RabbitMQ rejects a declaration whose type differs from that of the
+ * existing queue. A virtual host's default type can therefore make them quorum queues.
  */
 export class IdempotencyKeys {
   readonly #broker: BrokerClient

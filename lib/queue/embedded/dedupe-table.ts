@@ -1,7 +1,7 @@
 /**
  * Tracks the latest jobs for each `dedupe` ID. Every method must run inside a transaction.
  *
- * Finishing a job doesn't change its entry, so workers on earlier releases don't need to know about this table.
+ * Finishing a job doesn't change its entry, so an entry can refer to a job that has ended.
  */
 import type { DedupedJob } from '../engine.js'
 import type { TypedTable } from './table.js'

@@ -80,8 +80,8 @@ export class HeldJobTable {
   }
 
   /**
-   * Marks a process as one that writes `losses` entries, which releases up to 1.4.0 don't. These entries count how many
-   * times each held job's worker has been lost.
+   * Marks a process as one that writes `losses` entries, which count how many times each held job's worker has been
+   * lost. A stored queue can contain the jobs of a dead process that has neither the marker nor the entries.
    */
   registerProcess(process: string): void {
     this.#table.put(lossTrackingKey(process), [0, false])
@@ -124,7 +124,7 @@ export class HeldJobTable {
       held.attempts.clear()
       held.isChanged = true
     }
-    // Clean up the `losses` entries of all unregistered processes, because earlier releases leave them behind.
+    // Clean up the `losses` entries of all unregistered processes, because a stored queue can contain leftover ones.
     for (const { key } of this.#table.all(['losses'])) {
       const [, holder] = key
       if (!this.#table.has(['life', holder])) this.#table.remove(key)

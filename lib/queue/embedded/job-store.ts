@@ -94,8 +94,8 @@ export class EmbeddedJobStore {
 
   /**
    * Implements {@link EngineDeduping.add}. If a job with the same `dedupe` ID is running, the new job has to wait for
-   * it. The wait is stored as an ordinary dependency, so that workers on release 1.2.0 can unblock the new job too. The
-   * dependency isn't listed in the new job's payload, so the new job runs even if the earlier job fails.
+   * it. The wait is stored as an ordinary dependency. It isn't listed in the new job's payload, so the new job runs
+   * even if the earlier job fails.
    */
   dedupe(added: DedupedJob, now: number): string {
     const latest = this.#dedupeTable.get(added.id)
@@ -142,8 +142,8 @@ export class EmbeddedJobStore {
   }
 
   /**
-   * Claims the first quarantined job named `service`, and marks it as not started yet. Earlier releases drop a job's
-   * `losses` count when they move it, in which case it is claimed as an ordinary job.
+   * Claims the first quarantined job named `service`, and marks it as not started yet. If its stored row lacks the
+   * `losses` count, it is claimed as an ordinary job.
    */
   takeQuarantined(service: string, process: string): HeldJob[] {
     return this.#claimEntries([...this.#table.scan(['ready', service, quarantineRank], ['ready', service], 1)], process)
@@ -223,8 +223,7 @@ export class EmbeddedJobStore {
     const job = this.#getJob(token)
     if (!this.#releaseHeldJob(held) || job === undefined) return false
     this.#table.put(['dead', service, job.seq], [token, outcome])
-    // Take the job out of quarantine now, because the dead letter may be retried by an earlier release, which wouldn't
-    // reset its rank.
+    // Take the job out of quarantine now, because retrying a dead letter doesn't reset its rank.
     if (job.rank >= quarantineRank) this.#setQuarantineTier(token, 0)
     this.#counts.change(service, JobState.dead, 1)
     if (this.#dependencies.hasDependentJobs)
@@ -277,8 +276,8 @@ export class EmbeddedJobStore {
       return { ...job, state: dueAt === undefined ? 'waiting' : 'delayed', attempts: attempt - 1, dueAt }
     }
     const attempts = this.#heldJobs.getAttempt(token)
-    // If the job is neither queued nor held, it must be delayed. Releases up to 1.1.0 don't store a retry's due time
-    // with the job, so the lookup above misses it.
+    // If the job is neither queued nor held, it must be delayed. The lookup above misses it if its stored row lacks the
+    // retry's due time (see `JobRow`).
     return attempts === undefined ? { ...job, state: 'delayed' } : { ...job, state: 'running', attempts }
   }
 
@@ -363,8 +362,8 @@ export class EmbeddedJobStore {
   }
 
   /**
-   * Returns when a delayed job is due, or undefined if it isn't delayed. If an earlier release scheduled the job's
-   * retry, this has to scan all delayed jobs, which can be slow.
+   * Returns when a delayed job is due, or undefined if it isn't delayed. If the job's stored row lacks the retry's due
+   * time, this has to scan all delayed jobs, which can be slow.
    */
   findDueTime(token: string): number | undefined {
     const job = this.#getJob(token)
@@ -415,7 +414,7 @@ export class EmbeddedJobStore {
    * cancelled job's delivery or is gone, so that the two jobs don't run concurrently.
    */
   #blockNextDedupedJob(token: string, process: string): void {
-    if (!this.#dependencies.hasDependentJobs || this.#table.get(['life', process]) !== 2) return
+    if (!this.#dependencies.hasDependentJobs || !this.#table.has(['life', process])) return
     const successor = this.#dependencies
       .getDependents(token)
       .find((waiter) => this.#getWait(waiter)?.expiresAt === dedupeWaitExpiry)
@@ -715,8 +714,8 @@ export class EmbeddedJobStore {
   }
 
   #removeOutcome(token: string): void {
-    // Pass the outcome to dependent jobs before removing it. If a worker on an earlier release finished the job, they
-    // haven't received it yet.
+    // Pass the outcome to dependent jobs before removing it. A stored queue can contain outcomes that were never passed
+    // on (see `wait-table.ts`).
     const known = this.#dependencies.hasDependentJobs ? this.#getJobOrOutcome(token) : undefined
     if (known !== undefined && 'outcome' in known) this.#notifyDependents(token, known.outcome)
     this.#table.remove(['job', token])

@@ -84,8 +84,8 @@ export class LocalLocks {
   }
 
   /**
-   * Hands off any locks whose holders are gone, in a new transaction. Such locks remain if the process that cleaned up
-   * after the dead holder runs an earlier release without lock support.
+   * Hands off any locks whose holders are gone, in a new transaction. A stored queue can contain a lock whose holder is
+   * no longer registered.
    */
   async checkOrphanedLocks(): Promise<void> {
     const { table, read, write } = this.#deps

@@ -25,14 +25,14 @@ export interface Table {
 
 /**
  * The row of an unfinished job. `rank` is its sort order: 0 is the highest priority, and quarantined jobs rank below
- * the lowest priority (see `../quarantine.ts`). `due` is when the job's latest delay ends, although releases up to
- * 1.1.0 store it only for the first delay.
+ * the lowest priority (see `../quarantine.ts`). `due` is when the job's latest delay ends. In rows written by releases
+ * up to 1.1.0, it covers only the first delay.
  */
 export type JobRow = readonly [service: string, rank: number, seq: number, bytes: Uint8Array, due?: number]
 type OutcomeRow = readonly [outcome: Uint8Array]
 /**
- * The row of a ready or delayed job. `losses` is how many times a worker was lost while running the job. Releases up to
- * 1.4.0 drop `losses` whenever they move a job, so it can be too low but never too high.
+ * The row of a ready or delayed job. `losses` is how many times a worker was lost while running the job. Stored rows
+ * may lack `losses`, so the count can be too low but never too high.
  */
 export type WaitingRow = readonly [token: string, attempt: number, losses?: number]
 export type CountRow = [ready: number, later: number, held: number, dead: number]
@@ -52,8 +52,8 @@ interface Schema {
   dead: [[service: string, seq: number], readonly [token: string, outcome: Uint8Array]]
   blob: [[id: string], Uint8Array]
   /**
-   * A process that has the queue open. The value is 2 if the process cleans up its `lingers` entries (see below), and
-   * `true` for releases up to 1.2.0, which don't.
+   * A process that has the queue open. Stored rows may contain `true`. New rows must contain 2, because release 1.9.0
+   * writes `lingers` entries (see below) only for processes with that value.
    */
   life: [[process: string], true | 2]
   /**
@@ -77,8 +77,8 @@ interface Schema {
   held: [[process: string, batch: number], readonly (string | number)[]]
   /**
    * How many times a held job's worker has been lost while running it. Stored only from the job's second attempt
-   * onward. Releases up to 1.4.0 don't write these entries, so a process that does write them adds a marker entry with
-   * batch 0.
+   * onward. Each process also adds a marker entry with batch 0. Without the marker, it is unknown which of its jobs had
+   * started.
    */
   losses: [[process: string, batch: number, token: string], readonly [losses: number, isParked: boolean]]
 
@@ -121,7 +121,7 @@ interface Schema {
   record: [[name: string], readonly [version: number, revision: number, bytes: Uint8Array]]
   /** The last revision number given to a record. */
   records: [[], number]
-  /** A ring buffer of the latest record changes. Releases up to 1.1.0 don't write it. */
+  /** A ring buffer of the latest record changes. It may lack some revisions, so readers check each slot's revision. */
   change: [[slot: number], readonly [revision: number, name: string]]
 
   // value-table.ts

@@ -6,8 +6,8 @@
  * final outcome. A failure is recorded in the dependent job's `wait` entry, so it outlasts the outcome itself. A dead
  * letter keeps its links, because it can still be retried.
  *
- * Earlier releases ignore these entries. A waiting job is therefore also stored as a delayed job, whose dependencies
- * are checked each time its delay ends.
+ * A waiting job is also stored as a delayed job, whose dependencies are checked each time its delay ends. That covers
+ * queues written by release 1.1.0, which can contain waiting jobs without these entries, and links to finished jobs.
  */
 import type { JobDependencies, DependencyReadiness } from '../engine.js'
 import type { DependencyStatus } from '../dependencies.js'
@@ -50,7 +50,7 @@ export class DependencyTable {
     return (this.#hasDependentJobs ??= this.#table.all(['wait'], 1).length > 0)
   }
 
-  /** Returns a job's wait state, or undefined if the job has no dependencies or was stored by an earlier release. */
+  /** Returns a job's wait state, or undefined if the job has no dependencies or was stored without its links. */
   get(token: string, seq: number): DependencyWait | undefined {
     const wait = this.#readWait(token)
     return wait?.seq === seq ? wait : undefined
@@ -91,7 +91,7 @@ export class DependencyTable {
 
   /**
    * Checks whether a job's dependencies have succeeded. It also records any outcomes that haven't been propagated to
-   * the job yet, because workers on earlier releases don't update dependent jobs.
+   * the job yet, because a stored queue can contain links to finished jobs.
    */
   check(token: string): DependencyReadiness {
     let readiness: DependencyReadiness = 'ready'

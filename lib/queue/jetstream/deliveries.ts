@@ -397,8 +397,8 @@ export class StreamDeliveries {
     const delivery = this.#heldJobs.get(id)
     if (delivery === undefined) return 'waits'
     const since = performance.now()
-    // Link the job to its dependencies if that hasn't been done yet, as for a retried dead letter or a job stored by an
-    // earlier release.
+    // Link the job to its dependencies if that hasn't been done yet, as for a retried dead letter or a job that was
+    // stored without links.
     if (delivery.readiness === undefined) await this.#deps.waits.link(delivery, tokens)
     const readiness = delivery.readiness ?? (await this.#deps.waits.check(delivery)).readiness
     if (readiness !== 'waits' && !delivery.isCancelled) return readiness

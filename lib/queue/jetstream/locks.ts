@@ -178,8 +178,7 @@ export class StreamLocks {
 
   /**
    * Pings the process that holds a lock. Resolves to true if it responds, which means that it still believes it has the
-   * lock. False doesn't prove that the process is gone, because the ping may have timed out, and processes on release
-   * 1.1.0 never respond.
+   * lock. False doesn't prove that the process is gone, because the ping may have timed out.
    */
   #isHolderAlive({ record }: LockSnapshot): Promise<boolean> {
     const subject = this.#streamClient.subject('holder', record?.holder ?? '')

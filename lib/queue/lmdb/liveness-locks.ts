@@ -51,7 +51,8 @@ export function createLivenessLocks(
       try {
         closeSync(open(`${socket}.lock`, O_RDONLY | O_NONBLOCK | sharedLockFlag))
       } catch (error) {
-        // Processes on earlier releases have no lock file. Any other error, such as EMFILE, proves nothing.
+        // The file is missing if its owner has exited, or if another process has already found it dead. Any other
+        // error, such as EMFILE, proves nothing.
         const { code } = error as NodeJS.ErrnoException
         if (code !== 'ENOENT' && !locksUnsupportedCodes.includes(code)) return true
       }

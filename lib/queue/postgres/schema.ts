@@ -1,8 +1,8 @@
 /**
  * The SQL that creates or upgrades a queue's schema. This file doesn't load `pg`.
  *
- * Earlier releases keep working with an upgraded schema, and this release works with a schema that it isn't allowed to
- * upgrade:
+ * This release requires the current functions. Processes on release 1.9.0 must keep working during and after an
+ * upgrade, and each of them calls the version that was installed when it started, which can be any from 1 to 4:
  *
  * - **To change or add a function**, increment `functionsVersion` in `wire.ts`. An upgrade installs all functions under
  *   new names, and leaves the old ones in place. Arguments and results can only gain fields, and it must be safe for
@@ -11,8 +11,8 @@
  * - **To add a table or an index**, append to `tableChanges` in `sql/tables.ts`, and increment `functionsVersion`.
  *   Earlier functions insert without naming columns, so prefer a new table to a new column. A new table also takes no
  *   lock.
- * - **If a function from release 1.2.0 would be harmful**, add it to `replacedV1EntryPoints`, so that a forwarder
- *   replaces it. Later releases call procedures, which an upgrade replaces anyway. If that isn't enough, increment the
+ * - **If a version 1 function would be harmful**, add it to `replacedV1EntryPoints`, so that a forwarder replaces it.
+ *   Later versions are called through procedures, which an upgrade replaces anyway. If that isn't enough, increment the
  *   `database` format version, which makes earlier releases reject the queue.
  *
  * The system catalog is used to detect what is installed. Rows can't be used for that, because a truncation removes
@@ -48,13 +48,13 @@ const functionsSql = [
 ].join('')
 const entryPoints = [...functionsSql.matchAll(/(\w+)#\(args jsonb, payload bytea\)/g)].map(([, name]) => name as string)
 
-/** The functions that release 1.2.0 calls. Their names have no version suffix. */
+/** The version 1 entry points. Their names have no version suffix. */
 const v1EntryPoints = `step evict peers stage has abort revive rules set_rule refund depths list read read_group replace
   record_changes put_blob blob`.split(/\s+/)
 
 /**
- * The functions of release 1.2.0 that an upgrade must replace. They don't support chunked blobs, processes that use
- * several `holder` values (see `holders.ts`), or counting how often a job's worker was lost.
+ * The version 1 functions that an upgrade must replace. They don't support chunked blobs, processes that use several
+ * `holder` values (see `holders.ts`), or counting how often a job's worker was lost.
  */
 const replacedV1EntryPoints = ['evict', 'put_blob', 'blob', 'revive']
 const otherV1EntryPoints = v1EntryPoints.filter((name) => !replacedV1EntryPoints.includes(name))
@@ -69,7 +69,7 @@ as $$select * from @.${name}#(args, payload)$$;`,
     .join('')
 
 /**
- * Redirects the SQL calls of releases 1.3.0 and 1.4.0 to the current functions, because the functions of those releases
+ * Redirects the entry points of versions 2 and 3 to the current functions, because the functions of those versions
  * would never claim a quarantined job.
  */
 const legacyEntryPointsSql = ['_2', '_3']

@@ -1,4 +1,4 @@
-/** Helpers for plain queries about jobs. These need no SQL functions, so they work with every schema version. */
+/** Helpers for plain queries about jobs. */
 import type { SqlClient } from './database.js'
 
 /** With misleading statistics the planner would scan or sort the whole table. These settings force the indexes. */

@@ -49,8 +49,8 @@ export class Cancellations {
     const bytes = await control.cancel(token, this.#encodeAbortedOutcome(cancelledMessage))
     if (bytes === undefined) return this.discard(token)
     this.#dropInput(bytes)
-    // Also notify the worker directly, because a worker on release 1.1.0 isn't told about cancellations by its queue
-    // engine.
+    // Also notify the worker directly, so that its handler has been aborted by the time this resolves. The engine's
+    // notification can be late or lost.
     await lookup.queryJobWorker({ token, want: 'cancel', isStored: true }).catch(() => undefined)
     return true
   }

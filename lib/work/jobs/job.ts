@@ -12,10 +12,7 @@ import { decodePayload, PayloadFormat } from '../wire/payload.js'
 import { encodeErrorRecord, type ErrorRecord, readErrorRecord } from '../wire/error-record.js'
 
 const formatVersion = 1
-/**
- * The format version for jobs that depend on other jobs (the `after` option). Workers on release 1.0.0 must not be able
- * to read such jobs, because they would start them too early.
- */
+/** The format version for jobs that depend on other jobs (the `after` option). Stored jobs use both versions. */
 const versionWithDependencies = 2
 /**
  * The index of the first dependency's token among a job record's fields. Dependencies are the jobs in the `after`
@@ -45,7 +42,7 @@ export interface JobSettings {
   /** The maximum number of attempts. */
   readonly attempts: number
   readonly backoffMs: number
-  /** The time limit per attempt. Release 1.0.0 ignores this setting. */
+  /** The time limit per attempt. */
   readonly timeoutMs?: number | undefined
 }
 

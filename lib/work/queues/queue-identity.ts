@@ -28,7 +28,7 @@ const mismatchDelayMs = 6_000
 /** The queue that another peer has advertised. */
 interface OtherQueue {
   readonly identity: string
-  /** The database ID. Empty if it is unknown, as it is for peers on release 1.2.0. */
+  /** The database ID. Empty if the engine has none, or if that peer's database role isn't allowed to read it. */
   readonly database: string
   readonly elections: readonly unknown[]
   /** When this identity was first seen, on the monotonic clock. */
@@ -40,7 +40,7 @@ interface OtherQueue {
  * misconfiguration, because each queue runs its own schedules and elects its own leaders.
  *
  * A queue's identity is derived from a random record stored in the queue and from the queue's location. Each peer
- * advertises it, except for peers on release 1.1.0 or earlier, which aren't compared.
+ * advertises it.
  */
 export class QueueIdentity implements PeerObserver {
   readonly #port: PeerPort

@@ -7,7 +7,7 @@
  * ```
  *
  * Frames are sent only to peers with a `wn` advertisement, which contains their engine's process ID and their listener
- * ID. Releases before 1.2.0 don't advertise it.
+ * ID. A peer has none unless its queue engine needs these notifications.
  */
 import { decodeValue, encodeValue, toOwnedBytes } from '../../common/codec/values.js'
 import type { Notice } from '../../gossip/effects.js'

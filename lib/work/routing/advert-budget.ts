@@ -54,8 +54,8 @@ export class AdvertisementBudget {
 
   /** Records a load advertisement that was sent or received. */
   recordAdvertisement(now: number): void {
-    // Cap the debt (the advertisements in excess of the rate). Workers on older releases ignore the budget, and could
-    // otherwise keep all other workers from advertising.
+    // Cap the debt (the advertisements in excess of the rate). Many workers that start together exceed the budget, and
+    // could otherwise keep all workers from advertising long afterward.
     const maxDebt = advertisementBurst + maxChangePriority + this.#peerCount() / 4
     this.#advertBucketEmptyAt = Math.min(
       Math.max(this.#advertBucketEmptyAt, now) + 1 / advertisementsPerMs,

@@ -1,7 +1,7 @@
 /**
- * The storage format for schedules, which the queue stores by ID. Release 1.1.0 ignores any trailing fields that it
- * doesn't know. When it rewrites a schedule, it preserves such fields in the encoded definition, but drops them from
- * the enclosing record.
+ * The storage format for schedules, which the queue stores by ID. A peer ignores any trailing fields that it doesn't
+ * know. When it rewrites a schedule, it preserves such fields in the encoded definition, but drops them from the
+ * enclosing record.
  */
 import type { ScheduleSpec } from '../../common/time/timetable.js'
 import { decodeValue, encodeValue, toOwnedBytes } from '../../common/codec/values.js'
@@ -10,10 +10,7 @@ import type { JobSettings } from '../jobs/job.js'
 import { PayloadFormat } from '../wire/payload.js'
 
 const formatVersion = 1
-/**
- * The format version for schedules with an explicit ID. Release 1.1.0 skips this version, because it would mistake the
- * ID for a job name.
- */
+/** The format version for schedules with an explicit ID. Their record also contains the job name. */
 const versionWithId = 2
 /** Maximum size of an encoded schedule, in bytes. */
 const maxScheduleBytes = 96 << 10
@@ -51,8 +48,8 @@ export interface ScheduleRecord extends ScheduleProgress {
 export function encodeDefinition(definition: ScheduleDefinition): Uint8Array {
   const { when, missed, job, priority, format, input, overlap, expiresAfterMs } = definition
   const fields: unknown[] = [when, missed, job.attempts, job.backoffMs, priority, format, input, job.timeoutMs]
-  // Omit these fields if they have their default values, so that the bytes match those of release 1.1.0. Otherwise,
-  // peers on different releases would keep replacing each other's definitions.
+  // Omit these fields if they have their default values, as stored definitions do. Definitions are compared as bytes,
+  // so peers that encoded one differently would keep replacing each other's.
   if (overlap !== 'allow' || expiresAfterMs !== undefined) fields.push(overlap, expiresAfterMs)
   return toOwnedBytes(encodeValue(fields, maxScheduleBytes))
 }

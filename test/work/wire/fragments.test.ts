@@ -103,11 +103,9 @@ t.test('the flow control window grows with the round-trip time, but not with que
   t.ok(slow < 500_000, `over a slow connection, ${slow} bytes are in flight`)
 })
 
-for (const [release, ackBytes] of [
-  ['this release', 96 << 10],
-  ['earlier releases', 192 << 10],
-] as const) {
-  t.test(`concurrent large transfers complete with the acknowledgment interval of ${release}`, async (t) => {
+t.test(
+  'concurrent large transfers complete, even if they fill the window before any acknowledgment is due',
+  async (t) => {
     const { sender, sent } = recordingSender()
     const large = new Uint8Array(300_000)
     let arrived = 0
@@ -117,14 +115,14 @@ for (const [release, ackBytes] of [
     for (const [at, { serial, isLast, bytes }] of sent.entries()) {
       most = Math.max(most, sent.length - at)
       const count = (unacked.get(serial) ?? 0) + bytes.length
-      const isAcked = isLast || count >= ackBytes
+      const isAcked = isLast || count >= 96 << 10
       unacked.set(serial, isAcked ? 0 : count)
       if (isAcked) sender.handleAck(inputFragment, serial, count)
     }
     t.equal(arrived, 50)
     t.ok(most < 30, `${most} pieces of 48 KiB were in flight`)
-  })
-}
+  },
+)
 
 t.test('canceling a transfer frees its part of the flow control window for other transfers', async (t) => {
   const { sender, sent } = recordingSender()
@@ -133,8 +131,11 @@ t.test('canceling a transfer frees its part of the flow control window for other
   sender.cancel(inputFragment, 1)
   t.equal(sent.at(-1)?.serial, 2)
   t.ok(sent.at(-1)?.isLast)
-  t.strictSame(sender.cancelAll(inputFragment), [])
-  t.strictSame(sender.cancelAll(outputFragment), [2])
+  const serialsOf = (kind: MessageKind): number[] => sender.inFlight(kind).map(({ serial }) => serial)
+  sender.cancelAll(inputFragment)
+  t.strictSame(serialsOf(outputFragment), [2])
+  sender.cancelAll(outputFragment)
+  t.strictSame(serialsOf(outputFragment), [])
 })
 
 t.test('the receiver rejects a fragment that is out of order or follows the last one', async (t) => {

@@ -189,7 +189,10 @@ begin
 end`,
 )
 
-/** Moves jobs out of the `inbox` table for callers on release 1.2.0, which don't call `empty_inbox` themselves. */
+/**
+ * Moves jobs out of the `inbox` table for callers that use the version 1 entry points (see `../schema.ts`) without
+ * calling `empty_inbox` first.
+ */
 const emptyInboxForV1 = `if not ${isPaged} then perform from empty_inbox#(null, null); end if;`
 
 const [noHolder, lastHolder] = ['0', 'f'].map((digit) => `'${digit.repeat(32)}'`)

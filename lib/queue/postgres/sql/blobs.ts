@@ -1,7 +1,8 @@
 /**
  * The SQL functions for blobs. The row with a blob's ID contains its first chunk. Additional chunks are rows whose ID
  * is the blob's ID, a space and a number. They are written before the first row and expire after it, so a blob is
- * complete whenever its first row exists. Release 1.2.0 writes the whole blob into the first row.
+ * complete whenever its first row exists. A blob that was stored in a version 1 schema has only the first row, whatever
+ * its size.
  */
 import {
   maxResultBytes,

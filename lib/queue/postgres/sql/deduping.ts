@@ -4,8 +4,8 @@
  * either lock.
  *
  * If a job is added while another job with the same ID is running, the new job is called its *successor*. The successor
- * is linked to the running job like a dependent job, so that the functions of release 1.2.0 can unblock it too. Its
- * payload lists no dependency, so it runs even if the earlier job fails.
+ * is linked to the running job like a dependent job, but its payload lists no dependency, so it runs even if the
+ * earlier job fails.
  *
  * The handler of a cancelled job may still be running. The job's `expires` column then acts as a lease, which the
  * process running the handler renews during each reconciliation. The successor waits until that lease ends.

@@ -101,8 +101,8 @@ export function hasArg(field: string): string {
 }
 
 /**
- * An SQL condition that is true if the caller supports pagination with {@link nextPage}. Release 1.2.0 doesn't, and
- * gets all rows in one result.
+ * An SQL condition that is true if the caller supports pagination with {@link nextPage}. Any other caller gets all rows
+ * in one result.
  */
 export const isPaged = hasArg('is_paged')
 

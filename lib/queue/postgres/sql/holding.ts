@@ -67,8 +67,7 @@ const isAllowedByControls = `not exists(
  * apply to a job that was added after they were set.
  *
  * `has_turn` says whether the process is allowed to start a quarantined job. If it is true, the first quarantined job
- * across all requested job names is claimed too. If it is null, as for releases up to 1.4.0, each request gets one
- * quarantined job.
+ * across all requested job names is claimed too. If it is null, each request gets one quarantined job.
  */
 const claimJobsSql = defineHelper(
   'take(me uuid, taker uuid, wants jsonb, has_turn boolean, now_ms bigint)',

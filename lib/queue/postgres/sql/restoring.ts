@@ -27,8 +27,8 @@ where name not in (select name from @.counters) on conflict do nothing;
 
 /**
  * Advances the ID sequence if it has gone backward. That happens when a database is moved with logical replication,
- * which copies rows but not sequences. The `serials` counter stores a recent sequence value to compare with. Release
- * 1.2.0 has no such counter, but its IDs stay below `sequenceJump`.
+ * which copies rows but not sequences. The `serials` counter stores a recent sequence value to compare with. A version
+ * 1 schema has no such counter, but its IDs stay below `sequenceJump`.
  *
  * The function runs as the owner, because other roles aren't allowed to set the sequence. It writes no rows, so it can
  * be called in a user's transaction.

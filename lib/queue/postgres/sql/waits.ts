@@ -3,7 +3,7 @@
  *
  * Each dependency is a row in the `links` table. The row is removed when the dependency succeeds, and marked as failed
  * when it fails. Finding one remaining row is therefore usually enough to show that a job can't start. The exception is
- * that processes on release 1.2.0 don't remove the rows for successful dependencies.
+ * that the version 1 functions (see `../schema.ts`) don't remove the rows for successful dependencies.
  */
 import { defineHelper, stateIn, leaseMs, maxLinks, successorExpiryMs, maxRows } from './define.js'
 
@@ -76,7 +76,7 @@ declare
 begin
   for job in select token, since, expires from jobs where token = any(tokens) loop
     if job.expires = ${successorExpiryMs} then
-      -- a cancellation by release 1.2.0 leaves an expiry that is no lease
+      -- a cancellation by the version 1 functions leaves an expiry that is no lease
       held_until := (select (select expires from jobs where token = predecessor and ${stateIn('failed')}
         and expires - now_ms between 1 and ${2 * leaseMs}) from links where waiter = job.token);
       if held_until is not null then
