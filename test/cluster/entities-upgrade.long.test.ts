@@ -1,18 +1,18 @@
-/** Tests a cluster that mixes entity hosts from release 1.2.0 and the current version. */
+/** Tests a cluster that mixes entity hosts from the previous release and the current version. */
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import * as entities from '../../lib/entities/index.js'
 import * as core from '../../lib/index.js'
 import * as work from '../../lib/work/index.js'
 import { fileTimeoutMs } from '../fixtures/limits.js'
-import { releasedPackage, releases } from '../fixtures/release.js'
+import { releasedPackage } from '../fixtures/release.js'
 import { until } from '../fixtures/until.js'
 import { noPostgres, postgres } from '../queue/fixtures/postgres.js'
 
 t.setTimeout(fileTimeoutMs)
 
 const present = { ...core, ...work, ...entities }
-const folder = join(await releasedPackage(releases.find(({ version }) => version === '1.2.0')!.commit), 'dist/lib')
+const folder = join(await releasedPackage(), 'dist/lib')
 const modules = await Promise.all(['', 'work', 'entities'].map((name) => import(join(folder, name, 'index.js'))))
 const released = Object.assign({}, ...modules) as typeof present
 const keys = Array.from({ length: 40 }, (_, at) => `key ${at}`)
@@ -45,11 +45,8 @@ async function upgradeAndReturn(t: Test, url?: string): Promise<void> {
   const next = await start(t, present, url, [old.name])
   await until(() => next.counters.stats.open > 0 && next.counters.stats.open + old.counters.stats.open === keys.length)
   await addAll(old, next)
-  const reads = await Promise.allSettled(keys.map((key) => next.counters.read(key)))
-  const answers = reads.map((read) =>
-    read.status === 'fulfilled' ? read.value?.state : /release 1\.2\.0/.test(String(read.reason)),
-  )
-  t.strictSame(new Set(answers), new Set([rounds, true]), 'an old owner cannot read for an operator, and says so')
+  const reads = await Promise.all([old, next].flatMap(({ counters }) => keys.map((key) => counters.read(key))))
+  t.strictSame(new Set(reads.map((read) => read?.state)), new Set([rounds]))
   await old.stop()
   await until(() => next.counters.stats.open === keys.length)
   t.strictSame((await next.counters.keys()).keys.toSorted(), keys.toSorted())
@@ -62,14 +59,10 @@ async function upgradeAndReturn(t: Test, url?: string): Promise<void> {
   await addAll(back)
 }
 
-t.test('entity state and keepOpen() survive an upgrade from release 1.2.0 and a rollback, without a queue', (t) =>
-  upgradeAndReturn(t),
-)
+t.test('entity state and keepOpen() survive an upgrade and a rollback, without a queue', (t) => upgradeAndReturn(t))
 
-t.test('entity state survives an upgrade from 1.2.0 and a rollback', { skip: noPostgres ?? false }, async (t) => {
+t.test('entity state survives an upgrade and a rollback', { skip: noPostgres ?? false }, async (t) => {
   const server = await postgres()
   t.teardown(() => server.remove())
-  await t.test('entity hosts on release 1.2.0 and the current version work together in one cluster', (t) =>
-    upgradeAndReturn(t, server.url),
-  )
+  await t.test('entity hosts on both releases work together in one cluster', (t) => upgradeAndReturn(t, server.url))
 })

@@ -3,7 +3,7 @@ import { decodeValue, encodeValue, toOwnedBytes } from '../../lib/common/codec/v
 import { requireCapability } from '../../lib/queue/capabilities.js'
 import { openQueue } from '../../lib/work/index.js'
 
-t.test("stores pauses and rate limits in release 1.1.0's format, and rejects newer formats", async (t) => {
+t.test('stores pauses and rate limits in format 1, and rejects newer formats', async (t) => {
   await using queue = await openQueue('memory:')
   const [control, records] = [
     requireCapability(queue.engine, 'control', ''),

@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict'
 import t from 'tap'
-import { getPeerPort } from '../../lib/peer/port.js'
 import { Telepathine, TelepathineError } from '../../lib/index.js'
 import { SocketTransport } from '../../lib/net/sockets.js'
 import type { OpenOptions, TransportHandlers } from '../../lib/net/transport.js'
@@ -139,9 +138,6 @@ t.test("the caller receives a handler error's details, and its stack only with t
   await crew.sim.run(100)
   const caused = { message: 'outer', cause: { name: 'TypeError' }, errors: [{ message: 'inner' }] }
   t.match((await crew.error(crew.work(0).request('caused'))).cause, caused)
-  getPeerPort(crew.peer(1)).understands = () => false
-  const plain = (await crew.error(crew.work(0).request('caused'))).cause as RemoteError
-  t.strictSame([plain.message, plain.cause, plain.errors], ['outer', undefined, undefined], 'without causes')
   t.match((await crew.error(crew.work(0).request('unfit'))).cause, { code: 'ERR_VALUE' })
   const chatty = await Crew.of(2, { stacks: true })
   chatty.work(1).serve('fails', () => {

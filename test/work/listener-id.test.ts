@@ -16,5 +16,5 @@ t.test("detects when a peer's loopback address might lead to a socket other than
   t.notOk(mayReachWrongSocket(own, neighbour.name, listenerId(neighbour)))
   t.ok(mayReachWrongSocket(own, elsewhere.name, listenerId(elsewhere)))
   t.notOk(mayReachWrongSocket(own, '10.0.0.5:1111', 'another machine'), 'other names are the same socket everywhere')
-  t.notOk(mayReachWrongSocket(own, neighbour.name, ''), 'release 1.2.0 has no site')
+  t.notOk(mayReachWrongSocket(own, neighbour.name, ''), 'the site is unknown')
 })

@@ -107,7 +107,7 @@ t.test('an integer with too many digits is read as a string, with a warning that
   ])
 })
 
-t.test('the network and cluster settings are parsed as in earlier releases', async (t) => {
+t.test('the network and cluster settings are not corrected, because all peers must parse them alike', async (t) => {
   const file = join(t.testdir(), 'settings.json')
   const { raw } = String
   for (const [written, read] of [

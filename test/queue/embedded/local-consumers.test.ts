@@ -147,7 +147,7 @@ t.test('changes() lists the records changed since an earlier call, unless it can
   const later = await changes(mark)
   t.equal(later.names, undefined, 'too many')
   table.put(['records'], Number(later.mark) + 1)
-  t.equal((await changes(later.mark)).names, undefined, 'an earlier release has changed one')
+  t.equal((await changes(later.mark)).names, undefined, 'the log lacks a revision')
   table.put(['records'], 1)
   t.equal((await changes(later.mark)).names, undefined, 'the revisions have restarted')
 })

@@ -41,7 +41,7 @@ t.test('notifications of any size are sent to all other peers, except those with
     t.ok(received.some(({ hasCancelled }) => hasCancelled))
   }
   t.strictSame(sender?.received, [])
-  t.equal(getPeerPort(without).counters.frames.received.messages, 0, 'an earlier release would reject them')
+  t.equal(getPeerPort(without).counters.frames.received.messages, 0, 'a peer without a queue gets no frames')
 })
 
 long('engines are told about a peer that refuses connections, but not a silent or stopped one', async (t) => {

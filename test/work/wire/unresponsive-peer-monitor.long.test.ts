@@ -6,7 +6,7 @@ import { Telepathine, type TelepathineOptions } from '../../../lib/index.js'
 import { Mapper } from '../../../lib/nanite/index.js'
 import { Servent } from '../../../lib/servent/index.js'
 import { Dispatcher } from '../../../lib/work/index.js'
-import { releasedPackage, releases } from '../../fixtures/release.js'
+import { previousRelease, releasedPackage } from '../../fixtures/release.js'
 import { Relay } from '../../fixtures/relay.js'
 import { Script, scriptFile, entryPointUrl } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
@@ -101,7 +101,7 @@ t.test('a request survives a handler that blocks for longer than the connection 
   t.equal(await work.request('block', 35_000, { timeout: 0 }), 'done')
 })
 
-for (const { version, commit } of [{ version: 'the current code', commit: undefined }, ...releases]) {
+for (const { version, commit } of [{ version: 'the current code', commit: undefined }, previousRelease]) {
   t.test(`a worker running ${version} delivers its result after blocking its event loop`, async (t) => {
     const { work } = await pair(t, serves, {}, commit)
     await work.waitFor('block')
