@@ -28,8 +28,8 @@ const lineEndings = ['', '\n', '\r\n', '\r', ' ']
  * The keys used on the wire are derived with HKDF, using their purpose and the cluster name, so two clusters that
  * accidentally share a key still can't communicate.
  *
- * For backward compatibility, encryption uses a key exactly as given, including any line break. Decryption also accepts
- * keys that differ only in surrounding quotes, a byte order mark, or a trailing line break or space.
+ * Surrounding quotes, a byte order mark and trailing whitespace aren't part of a key. Decryption also accepts keys that
+ * include them, because 1.9.0 encrypts with a key exactly as given.
  */
 export class Keyring {
   readonly #cluster: string
@@ -50,7 +50,7 @@ export class Keyring {
   /** Replaces all keys. The first key is used to encrypt, and any of them can decrypt. */
   replace(keys: readonly string[]): void {
     this.#rawKeys = keys
-    this.#keys = keys.map((key) => deriveKeys(key, this.#cluster))
+    this.#keys = keys.map((key) => deriveKeys(trimSecret(key, 'network'), this.#cluster))
     this.#variants = undefined
   }
 
@@ -78,10 +78,10 @@ export class Keyring {
   }
 }
 
-/** Returns a key with every combination of quotes and line endings. */
+/** Returns a key as given, and with every combination of quotes and line endings. */
 function keyVariants(key: string): string[] {
   const bare = trimSecret(key, 'network')
-  return quotePairs.flatMap(([before, after]) => lineEndings.map((ending) => before + bare + after + ending))
+  return [key, ...quotePairs.flatMap(([before, after]) => lineEndings.map((ending) => before + bare + after + ending))]
 }
 
 const hkdfSalt = 'telepathine network key, version 1'
