@@ -4,6 +4,7 @@
  * @packageDocumentation
  */
 import { registerHTTP } from './peer/serving/http.js'
+import type { RejectionCode } from './common/pure/rejection-code.js'
 import type { FailedJob, Heard, Known, PeerInfo, Rejection, SayOptions, StopOptions } from './peer/types.js'
 import type { HearHandler, KnowHandler, TelepathineEvents } from './telepathine.js'
 
@@ -61,6 +62,7 @@ export type {
   KnowHandler,
   PeerInfo,
   Rejection,
+  RejectionCode,
   SayOptions,
   StopOptions,
   TelepathineEvents,

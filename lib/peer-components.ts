@@ -1,5 +1,5 @@
 /** Builds and wires a peer's components, and opens and closes them in order. `PeerLifecycle` decides when. */
-import { toRejectionKind, type RejectionCause } from './common/pure/rejection-cause.js'
+import { toRejectionKind, type RejectionCode } from './common/pure/rejection-code.js'
 import { invalidArgument } from './common/arguments.js'
 import { createDebug } from './common/debug.js'
 import type { Random } from './common/pure/random.js'
@@ -309,7 +309,7 @@ export class PeerComponents implements LifecycleSteps, SharedDataDeps {
       },
       keepsLink: (peer) => this.peerPort.keepsLink(peer),
       drained: (peer) => this.peerPort.drained(peer),
-      rejected: (from, reason, cause) => this.#onRejected(from, reason, cause),
+      rejected: (from, reason, code) => this.#onRejected(from, reason, code),
       rejections: () => this.seedRejections.active.length,
       failed: (error) => this.announcer.report(error),
       ...(http && { http: (socket, head) => (this.#http ? this.#http.accept(socket, head) : void socket.destroy()) }),
@@ -350,14 +350,14 @@ export class PeerComponents implements LifecycleSteps, SharedDataDeps {
     peerPort.observe(peerPort.getOrCreate(Diagnosis, () => diagnosis))
   }
 
-  #onRejected(address: string, reason: string, cause: RejectionCause): void {
-    const kind = toRejectionKind(cause)
+  #onRejected(address: string, reason: string, code: RejectionCode): void {
+    const kind = toRejectionKind(code)
     const diagnosis = this.peerPort.getInstance(Diagnosis)
-    if (diagnosis?.isCausedByStall(cause) === true) return
-    diagnosis?.rejected(address, reason, cause)
+    if (diagnosis?.isCausedByStall(code) === true) return
+    diagnosis?.rejected(address, reason, code)
     if (channel.rejected.hasSubscribers) channel.rejected.publish({ self: this.#name, address, reason, kind })
     this.seedRejections.add(address, reason, kind)
-    this.rejections.add(address, reason, kind)
+    this.rejections.add(address, reason, code)
   }
 }
 

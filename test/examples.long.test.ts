@@ -36,7 +36,7 @@ const examples: Record<string, RegExp[]> = {
   large: [/size:100, 100 bytes/, /size:150101, 150101 bytes/, /size:1000000, 1000000 bytes/, /ERR_TOO_LARGE/],
   darknet: [
     /a turned away 127\.0\.0\.1:\d+: no network key in common/,
-    /a turned away 127\.0\.0\.1:\d+: speaks openly/,
+    /a turned away 127\.0\.0\.1:\d+: unencrypted connection/,
     /wrong key: no network key in common/,
     /b sees 1 and reads the treasure is under the third stone/,
     /^wrong key sees 0 and reads undefined/,

@@ -1,4 +1,4 @@
-import type { RejectionCause } from '../common/pure/rejection-cause.js'
+import type { RejectionCode } from '../common/pure/rejection-code.js'
 import { Slices, type Steps } from '../common/pure/slices.js'
 import type { Effects, Notice, Send } from './effects.js'
 import { isTableKey } from './state/entry.js'
@@ -72,9 +72,9 @@ export class EffectQueue {
   }
 
   /** Counts and reports a message that was dropped. */
-  reject(from: string, reason: string, cause: RejectionCause): void {
+  reject(from: string, reason: string, code: RejectionCode): void {
     this.rejected++
-    this.notify({ kind: 'rejected', from, reason, cause })
+    this.notify({ kind: 'rejected', from, reason, code })
   }
 
   setConnectedPeers(names: readonly string[]): void {

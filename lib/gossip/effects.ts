@@ -1,4 +1,4 @@
-import type { RejectionCause } from '../common/pure/rejection-cause.js'
+import type { RejectionCode } from '../common/pure/rejection-code.js'
 import type { OmissionCause } from './state/omissions.js'
 
 /**
@@ -80,7 +80,7 @@ export type Notice =
   | { readonly kind: 'peer:forgotten'; readonly peer: string }
   | { readonly kind: 'suspected'; readonly peer: string; readonly by: string }
   | { readonly kind: 'trusted'; readonly peer: string }
-  | { readonly kind: 'rejected'; readonly from: string; readonly reason: string; readonly cause: RejectionCause }
+  | { readonly kind: 'rejected'; readonly from: string; readonly reason: string; readonly code: RejectionCode }
   | { readonly kind: 'drain' }
   /**
    * This peer has joined: it has received the state that the cluster had when this peer arrived, or it found no other

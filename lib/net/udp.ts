@@ -1,6 +1,6 @@
 import { createSocket, type Socket } from 'node:dgram'
 import { once } from 'node:events'
-import type { RejectionReason } from '../common/pure/rejection-cause.js'
+import type { RejectionReason } from '../common/pure/rejection-code.js'
 import { formatAddress, remoteHost } from './address/address.js'
 import type { AddressBook, Destination } from './address/address-book.js'
 import { type DatagramCipher, encryptionOverheadBytes } from './auth/seal.js'
@@ -88,9 +88,9 @@ export class DatagramSocket {
     this.#socket.on('message', (bytes, { address, port }) => {
       const from = formatAddress(remoteHost(address), port)
       const message = this.#decodeDatagram(bytes)
-      if ('cause' in message) {
+      if ('code' in message) {
         traffic.rejected++
-        handlers.rejected(from, message.reason, message.cause)
+        handlers.rejected(from, message.reason, message.code)
         return
       }
       traffic.datagramsIn++
@@ -104,7 +104,7 @@ export class DatagramSocket {
     const { seal, maxDatagramBytes } = this.#options
     const maxBytes = maxDatagramBytes + (seal === undefined ? 0 : encryptionOverheadBytes) + sizeToleranceBytes
     if (bytes.length > maxBytes) {
-      return { cause: 'size', reason: `datagram of ${bytes.length} bytes, more than ${maxDatagramBytes}` }
+      return { code: 'size', reason: `datagram of ${bytes.length} bytes, more than ${maxDatagramBytes}` }
     }
     return seal === undefined ? bytes : seal.open(bytes)
   }

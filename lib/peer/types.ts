@@ -1,3 +1,5 @@
+import type { RejectionCode } from '../common/pure/rejection-code.js'
+
 /** An update to another peer's key, yielded by {@link Telepathine.watch}. */
 export interface Known<Value = unknown, Key = string> {
   /** The name of the peer that set the key. */
@@ -91,6 +93,8 @@ export interface FailedJob {
 export interface Rejection {
   /** The sender's address. For an unencrypted datagram, it can be spoofed. */
   readonly address: string
+  /** Identifies the cause. Unlike `reason`, it stays the same between releases. */
+  readonly code: RejectionCode
   /** A human-readable reason for the rejection. */
   readonly reason: string
   /** The number of rejections since the previous `peer:rejected` event, including this one. */

@@ -366,7 +366,7 @@ export class AdapterHub implements PeerObserver {
     if (!this.#port.isRunning) return
     const frame = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
     const header = readHeader(frame)
-    if (header === undefined) return this.#port.rejected(from, 'not a frame of Socket.IO servers', 'protocol')
+    if (header === undefined) return this.#port.rejected(from, 'not a Socket.IO adapter frame', 'protocol')
     const peer = this.#getOrCreateRemote(from, header.sender)
     this.#handleNewIncarnation(peer, header.sender)
     // Ignore frames from, or addressed to, an earlier incarnation.
@@ -374,7 +374,7 @@ export class AdapterHub implements PeerObserver {
       return
     peer.acknowledged(header, frame)
     this.#ensureStreamStarted(peer)
-    if (!peer.receive(header, frame)) this.#port.rejected(from, 'malformed frame of Socket.IO servers')
+    if (!peer.receive(header, frame)) this.#port.rejected(from, 'malformed Socket.IO adapter frame')
     this.#cancelDelayedAck ??= this.#port.clock.after(ackDelayMs, () => {
       this.#cancelDelayedAck = undefined
       for (const each of this.#remotePeers.values()) each.sendAck()
@@ -460,7 +460,7 @@ export class AdapterHub implements PeerObserver {
       peer.hasServerList = true
       this.#discovery.stopWaitingForPeer(peer)
     } else if (typeof uid !== 'string') {
-      this.#port.rejected(peer.name, 'malformed message of Socket.IO servers')
+      this.#port.rejected(peer.name, 'malformed Socket.IO adapter message')
     } else if (kind === HubMessageKind.message) {
       const [first, ...others] = this.#groups.get(peer.servers.get(uid) ?? '')?.local ?? []
       first?.receive(uid, third)

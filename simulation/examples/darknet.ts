@@ -18,15 +18,11 @@ const a = await new Telepathine(0, [], { network }).start().ready()
 const b = await new Telepathine(0, [a.name], { network }).start().ready()
 
 // Peer a reports the peers that it rejects, but not every connection attempt.
-const reasons: string[] = []
-a.on('peer:rejected', ({ address, reason }) => {
-  console.log(`a turned away ${address}: ${reason}`)
-  reasons.push(reason)
-})
+a.on('peer:rejected', ({ address, code, reason }) => console.log(`a turned away ${address}: ${reason} (${code})`))
 
-// One peer has the wrong key, and one has no key. Both know a's address.
-const wrong = new Telepathine(0, [a.name], { network: randomBytes(32).toString('base64url') }).start()
+// One peer has no key, and one has the wrong key. Both know a's address.
 const none = new Telepathine(0, [a.name]).start()
+const wrong = new Telepathine(0, [a.name], { network: randomBytes(32).toString('base64url') }).start()
 
 // A rejected peer learns only the reason.
 wrong.on('peer:rejected', ({ reason }) => console.log(`wrong key: ${reason}`))
@@ -34,10 +30,7 @@ wrong.on('peer:rejected', ({ reason }) => console.log(`wrong key: ${reason}`))
 a.set('secret', 'the treasure is under the third stone')
 none.set('bait', 'let me in')
 
-await until(() => b.getRemote(a.name, 'secret') !== undefined && a.livePeers().length > 0 && wrong.rejections > 0)
-for (const reason of ['no network key in common', 'speaks openly, without a key']) {
-  await until(() => reasons.includes(reason))
-}
+await until(() => b.getRemote(a.name, 'secret') !== undefined && wrong.rejections > 0 && none.rejections > 0)
 for (const [who, peer] of [
   ['b', b],
   ['wrong key', wrong],

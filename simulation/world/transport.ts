@@ -183,7 +183,7 @@ export class VirtualTransport implements Transport, LinkOwner {
   checkCluster({ cluster, machine }: LinkOwner): boolean {
     if (cluster === this.cluster || cluster === undefined || this.cluster === undefined) return true
     this.traffic.rejected++
-    const reason = `of cluster ${JSON.stringify(cluster)}, not ${JSON.stringify(this.cluster)}`
+    const reason = `in cluster ${JSON.stringify(cluster)}, not ${JSON.stringify(this.cluster)}`
     this.#handlers?.rejected(machine.name, reason, 'cluster')
     return false
   }

@@ -166,7 +166,7 @@ t.test('only peers with certificates from the same CA can connect', async (t) =>
   await until(() => new Set(reasons).size >= 2)
   t.strictSame(a.livePeers(), [b.name])
   t.ok(
-    reasons.every((reason) => /broke off the TLS handshake|speaks openly/.test(reason)),
+    reasons.every((reason) => /aborted the TLS handshake|unencrypted connection/.test(reason)),
     reasons.join(', '),
   )
 })

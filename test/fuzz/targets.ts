@@ -253,7 +253,7 @@ function seal(): (bytes: Uint8Array) => void {
     assert.ok('cause' in ours.open(changed))
     assert.ok('cause' in ours.open(sealed.subarray(0, at)))
     assert.deepEqual(Buffer.from(ours.open(sealed) as Uint8Array), Buffer.from(bytes))
-    assert.deepEqual(ours.open(sealed), { cause: 'security:replay', reason: 'replayed' })
+    assert.deepEqual(ours.open(sealed), { code: 'security:replay', reason: 'replayed' })
   }
 }
 

@@ -754,7 +754,7 @@ long('invalid messages are rejected', async (t) => {
     cluster.keepsMessages = false
     for (const { bytes } of cluster.messages) one.receive(bytes, 'stream', three!.name)
     const reasons = new Set(one.reported('rejected').map(({ from, reason }) => `${from}: ${reason}`))
-    t.same(reasons, new Set([one, two].map(({ name }) => `${three!.name}: speaks in the name of ${name}`)))
+    t.same(reasons, new Set([one, two].map(({ name }) => `${three!.name}: claims to be ${name}`)))
   })
 
   t.test('messages from other clusters are dropped and reported', async (t) => {
@@ -768,7 +768,7 @@ long('invalid messages are rejected', async (t) => {
       kind: 'rejected',
       from: foreign.name,
       reason: 'another cluster',
-      cause: 'cluster',
+      code: 'cluster',
     })
     t.equal(one.gossip.view.stats.rejected, one.reported('rejected').length)
   })

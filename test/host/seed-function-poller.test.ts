@@ -125,7 +125,7 @@ t.test('blocked TCP is reported for an address that a seed function returns', as
   service.world.network.set({ streams: false })
   service.start(0, 1)
   await service.run(20_000)
-  t.strictSame([...rejections], [`${service.peers[0]!.name} answers datagrams, but TCP does not get through`])
+  t.strictSame([...rejections], [`${service.peers[0]!.name} responds over UDP, but TCP does not get through`])
 })
 
 t.test('unreachable addPeer() addresses are dialed in turn, one per second, until a peer comes back', async (t) => {

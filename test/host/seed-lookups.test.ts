@@ -88,7 +88,7 @@ t.test('blocked TCP is reported for a seed host name that also resolves to the p
   service.world.network.set({ streams: false })
   service.start(0, 1)
   await service.run(10_000)
-  t.strictSame([...addresses], ['peers:9000 answers datagrams, but TCP does not get through'])
+  t.strictSame([...addresses], ['peers:9000 responds over UDP, but TCP does not get through'])
 })
 
 t.test('a peer named by host name adds itself to the seeds if a seed resolves to several addresses', async (t) => {

@@ -130,7 +130,7 @@ t.test('a peer whose certificate does not cover its name is rejected, whichever 
   impostor.transport.sendFrame(one.name, message('hello, I am your neighbour'))
   t.match(await one.until('rejected'), {
     reason: `its certificate is not valid for the name ${impostor.name}`,
-    cause: 'security',
+    code: 'security',
   })
   one.transport.sendFrame(impostor.name, message('hello, are you my neighbour?'))
   t.match(await one.until('linkDown'), { peer: impostor.name, how: 'unreachable' })
@@ -165,10 +165,10 @@ t.test('garbage inside TLS is rejected and counted, and the transport keeps work
   const a = await openTransport(t, { security })
   const whole = encodeHello({ ...hello, cluster: 'test' })
   const cases: Record<string, [Uint8Array | string, RegExp]> = {
-    HTTP: ['GET / HTTP/1.1\r\n\r\n', /speaks HTTP/],
+    HTTP: ['GET / HTTP/1.1\r\n\r\n', /uses HTTP/],
     noise: ['\u0000\u0001\u0002', /not a peer/],
     'a hello with a name that is none': [encodeHello({ ...hello, name: 'nobody' }), /malformed/],
-    'another cluster': [encodeHello({ ...hello, cluster: 'other' }), /of cluster "other"/],
+    'another cluster': [encodeHello({ ...hello, cluster: 'other' }), /in cluster "other"/],
     'a frame of 4 GB': [Buffer.concat([whole, Buffer.alloc(4, 0xff)]), /chunk of/],
   }
   for (const [what, [says, reason]] of Object.entries(cases)) {
@@ -461,8 +461,8 @@ t.test('peers of different clusters reject each other', async (t) => {
   const b = await openTransport(t, { cluster: 'other' })
   a.transport.sendFrame(b.name, message('x'))
   await a.until('linkDown', ({ peer, how }) => peer === b.name && how === 'unreachable')
-  t.match(await a.until('rejected'), { reason: 'of cluster "other", not "test"', cause: 'cluster' })
-  t.match(await b.until('rejected'), { reason: 'of cluster "test", not "other"' })
+  t.match(await a.until('rejected'), { reason: 'in cluster "other", not "test"', code: 'cluster' })
+  t.match(await b.until('rejected'), { reason: 'in cluster "test", not "other"' })
   t.equal(b.transport.traffic.rejected, 1)
   t.equal(b.all('frame').length, 0)
 })
@@ -628,15 +628,15 @@ t.test('garbage on the TCP port is rejected and counted, and the transport keeps
   const whole = encodeHello({ ...hello, cluster: 'test' })
   const frame = (word: number): Buffer => Buffer.from([word >>> 24, word >>> 16, word >>> 8, word])
   const cases: Record<string, [Uint8Array | string, RegExp]> = {
-    HTTP: ['GET / HTTP/1.1\r\n\r\n', /speaks HTTP/],
-    TLS: [Uint8Array.of(0x16, 3, 1, 2, 0, 1, 0, 1), /speaks TLS/],
+    HTTP: ['GET / HTTP/1.1\r\n\r\n', /uses HTTP/],
+    TLS: [Uint8Array.of(0x16, 3, 1, 2, 0, 1, 0, 1), /uses TLS/],
     noise: ['\u0000\u0001\u0002', /not a peer/],
     'a preamble cut short': [whole.subarray(0, 5), /no hello/],
     'a hello cut short': [whole.subarray(0, 30), /no hello/],
     'a hello of another version': [whole.map((byte, i) => (i === 12 ? 99 : byte)), /version 99/],
     'a hello with a name that is none': [encodeHello({ ...hello, name: 'nobody' }), /malformed/],
     'a hello that is too long': [encodeHello({ ...hello, cluster: 'x'.repeat(5_000) }), /more than 2048/],
-    'our own name': [encodeHello({ ...hello, name: a.name }), /our own name/],
+    'our own name': [encodeHello({ ...hello, name: a.name }), /same name as this peer/],
     'a frame that is too long': [Buffer.concat([whole, frame(0x3fff_ffff)]), /chunk of/],
     'a chunk that is no chunk': [Buffer.concat([whole, frame(0x4000_0001)]), /chunk/],
     'half a frame': [Buffer.concat([whole, frame(500), Buffer.alloc(100)]), /half a frame/],
@@ -665,7 +665,7 @@ t.test('a frame sent byte by byte times out, but a slow frame sent in complete c
   const chunk = Buffer.concat([Buffer.from([0xc0, 1, 0, 0]), Buffer.alloc(1 << 16)])
   const chunks = setInterval(() => slow.write(chunk), 20)
   t.teardown(() => clearInterval(chunks))
-  t.match(await a.until('rejected'), { reason: /^half a frame for 1\d\d ms$/, cause: 'slow' })
+  t.match(await a.until('rejected'), { reason: /^incomplete frame for 1\d\d ms$/, code: 'slow' })
   await once(drip, 'close')
   t.notOk(slow.closed)
   clearInterval(chunks)
@@ -686,7 +686,7 @@ t.test('incoming connections beyond maxInbound are rejected', async (t) => {
   await connectPlain(t, a.port, '')
   const second = await connectPlain(t, a.port, '')
   await once(await connectPlain(t, a.port, ''), 'close')
-  t.match(await a.until('rejected'), { reason: 'more than 2 connections', cause: 'limit:connections' })
+  t.match(await a.until('rejected'), { reason: 'more than 2 connections', code: 'limit:connections' })
   second.destroy()
   const b = await openTransport(t)
   while (b.all('linkUp').length === 0) {
@@ -700,7 +700,7 @@ t.test('an oversized datagram is dropped and counted', async (t) => {
   const socket = createSocket('udp4')
   t.teardown(() => socket.close())
   socket.send(Buffer.alloc(10_000), a.port, '127.0.0.1')
-  t.match(await a.until('rejected'), { reason: 'datagram of 10000 bytes, more than 1400', cause: 'size' })
+  t.match(await a.until('rejected'), { reason: 'datagram of 10000 bytes, more than 1400', code: 'size' })
   t.match(a.transport.traffic, { datagramsIn: 0, rejected: 1 })
 })
 

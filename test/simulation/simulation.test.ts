@@ -279,7 +279,7 @@ t.test('a peer with a different cluster name is rejected, and does not start a n
   stranger.on('peer:rejected', ({ reason }) => reasons.add(reason))
   await sim.run(10_000)
   t.strictSame([stranger.isComplete, stranger.isFounder], [false, false])
-  t.strictSame([...reasons], ['of cluster "blue", not "green"'])
+  t.strictSame([...reasons], ['in cluster "blue", not "green"'])
   t.ok(sim.peers[0]?.isComplete)
 })
 

@@ -31,7 +31,7 @@ export class FingerprintSet {
    * @param seed the hash seed, which keeps senders from choosing colliding pairs. It doesn't affect any result.
    */
   constructor(request: Reader, seed: number) {
-    if (request.left % pairBytes !== 0) throw new Malformed('a list ends within a pair')
+    if (request.left % pairBytes !== 0) throw new Malformed('truncated list of fingerprints')
     let slots = 1
     while (slots < 1 + (1.5 * request.left) / pairBytes) slots *= 2
     this.#cells = new Column(2 * slots)

@@ -42,7 +42,7 @@ export type Step = (typeof Step)[keyof typeof Step]
  * - `outsideLogs` skips entries that a log will still deliver.
  * - `buckets` includes those entries.
  * - `all` includes them too, and says that the requester's tables are empty, so tables that fit in `firstResponseBytes`
- *   are sent whole. It requires the `pulls` extension.
+ *   are sent whole.
  */
 export const Scope = { outsideLogs: 0, buckets: 1, all: 2 } as const
 export const firstResponseBytes = 64 << 10

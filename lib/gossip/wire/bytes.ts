@@ -7,7 +7,7 @@
  * trip.
  */
 
-import type { RejectionCause } from '../../common/pure/rejection-cause.js'
+import type { RejectionCode } from '../../common/pure/rejection-code.js'
 import { type BorrowedBytes, ScratchMemoryLender } from '../../common/pure/borrowed.js'
 import { assert } from '../../common/pure/checks.js'
 import { thresholdHits, thresholds } from '../../common/pure/thresholds.js'
@@ -15,11 +15,11 @@ import { thresholdHits, thresholds } from '../../common/pure/thresholds.js'
 /** Thrown by {@link Reader} for invalid bytes. */
 export class Malformed extends Error {
   override readonly name = 'Malformed'
-  override readonly cause: RejectionCause
+  readonly code: RejectionCode
 
-  constructor(reason: string, cause: RejectionCause = 'malformed') {
+  constructor(reason: string, code: RejectionCode = 'malformed') {
     super(reason)
-    this.cause = cause
+    this.code = code
   }
 }
 
@@ -272,7 +272,7 @@ export class Reader {
   /** Skips `count` bytes and returns their offset. */
   skip(count: number): number {
     const start = this.at
-    if (count > this.end - start) throw new Malformed('ends too early')
+    if (count > this.end - start) throw new Malformed('truncated message')
     this.at = start + count
     return start
   }
@@ -312,7 +312,7 @@ export class Reader {
     let n = 0
     let scale = 1
     for (let i = 0; i < maxVarintBytes; i++) {
-      if (at >= this.end) throw new Malformed('ends too early')
+      if (at >= this.end) throw new Malformed('truncated message')
       const byte = bytes[at++] as number
       n += (byte & 0x7f) * scale
       if (byte < 0x80) {
@@ -336,7 +336,7 @@ export class Reader {
   length(max: number): number {
     const length = this.varint()
     if (length > max) throw new Malformed('over the limit', 'size')
-    if (length > this.end - this.at) throw new Malformed('ends too early')
+    if (length > this.end - this.at) throw new Malformed('truncated message')
     return length
   }
 
@@ -415,15 +415,15 @@ function decodeAnyText(source: Uint8Array, start: number, end: number): string {
       codeUnitBuffer[count++] = lead
     } else {
       const extra = lead >= 0xf0 ? 3 : lead >= 0xe0 ? 2 : 1
-      if (lead < 0xc2 || lead > 0xf4 || at + extra > end) throw new Malformed('not text')
+      if (lead < 0xc2 || lead > 0xf4 || at + extra > end) throw new Malformed('invalid UTF-8')
       let code = lead & (0x3f >> extra)
       for (let i = 0; i < extra; i++) {
         const byte = source[at++] as number
-        if ((byte & 0xc0) !== 0x80) throw new Malformed('not text')
+        if ((byte & 0xc0) !== 0x80) throw new Malformed('invalid UTF-8')
         code = (code << 6) | (byte & 0x3f)
       }
       const minCode = extra === 1 ? 0x80 : extra === 2 ? 0x800 : 0x10000
-      if (code < minCode || code > 0x10ffff) throw new Malformed('not text')
+      if (code < minCode || code > 0x10ffff) throw new Malformed('invalid UTF-8')
       if (code >= 0x10000) {
         code -= 0x10000
         codeUnitBuffer[count++] = 0xd800 + (code >> 10)

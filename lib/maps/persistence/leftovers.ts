@@ -18,8 +18,8 @@ export async function removeIdleDrafts(directory: Directory, earlier: FileSizes)
 }
 
 /**
- * Removes `.damaged` files whose only defect is an incomplete last frame. Release 1.8.0 kept such files even though it
- * had already merged their data.
+ * Removes `.damaged` files whose only defect is an incomplete last frame. A directory written by 1.8.0 can contain
+ * them, and their data has already been merged.
  */
 export async function removeTornFiles(directory: Directory, cluster: string): Promise<void> {
   const removeIfTorn = async (name: string): Promise<void> => {

@@ -1,6 +1,6 @@
 import type { Socket, TcpNetConnectOpts } from 'node:net'
 import type { TLSSocket } from 'node:tls'
-import type { RejectionCause } from '../../common/pure/rejection-cause.js'
+import type { RejectionCode } from '../../common/pure/rejection-code.js'
 
 /**
  * Authenticates the incoming and outgoing connections of a secured cluster, all of which use TLS 1.3. It is implemented
@@ -37,7 +37,7 @@ export interface Authenticator {
 /** Receives the result of a handshake on an incoming connection. */
 export interface HandshakeHandlers {
   accepted(socket: TLSSocket): void
-  rejected(reason: string, cause: RejectionCause): void
+  rejected(reason: string, code: RejectionCode): void
 }
 
 /**

@@ -53,7 +53,7 @@ export class CertificateAuthenticator implements Authenticator {
           handlers.rejected(certificateErrorReason(String(tls.authorizationError)), 'security')
         }
       },
-      rejected: (reason, cause) => handlers.rejected(reason, cause),
+      rejected: (reason, code) => handlers.rejected(reason, code),
     })
   }
 
@@ -62,7 +62,8 @@ export class CertificateAuthenticator implements Authenticator {
   }
 
   rejectionReason(socket: TLSSocket, name?: string): string | undefined {
-    if (this.#authorityBySocket.get(socket) !== this.#certificates.authority) return 'certificate of a former authority'
+    if (this.#authorityBySocket.get(socket) !== this.#certificates.authority)
+      return 'certificate from a previous authority'
     if (name === undefined) return undefined
     // Avoid `getPeerX509Certificate`, because on the dialing side, Node.js 20 returns its result only once.
     const { raw } = socket.getPeerCertificate() as { raw?: Buffer }
@@ -72,10 +73,10 @@ export class CertificateAuthenticator implements Authenticator {
 
   explainError(error: NodeJS.ErrnoException, established: boolean): string | undefined {
     const code = tlsErrorCode(error)
-    return code !== undefined && established ? `damaged TLS: ${code}` : code && certificateErrorReason(code)
+    return code !== undefined && established ? `corrupt TLS data: ${code}` : code && certificateErrorReason(code)
   }
 }
 
 function certificateErrorReason(code: string): string {
-  return `certificate refused: ${code}`
+  return `certificate rejected: ${code}`
 }

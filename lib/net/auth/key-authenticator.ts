@@ -76,6 +76,6 @@ export class KeyAuthenticator implements Authenticator {
 
   explainError(error: NodeJS.ErrnoException, established: boolean): string | undefined {
     const code = tlsErrorCode(error)
-    return code !== undefined && established ? `damaged TLS: ${code}` : code && noCommonKeyReason
+    return code !== undefined && established ? `corrupt TLS data: ${code}` : code && noCommonKeyReason
   }
 }

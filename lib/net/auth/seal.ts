@@ -1,5 +1,5 @@
 import { createCipheriv, createDecipheriv, randomBytes } from 'node:crypto'
-import type { RejectionReason } from '../../common/pure/rejection-cause.js'
+import type { RejectionReason } from '../../common/pure/rejection-code.js'
 import { versions } from '../../gossip/capabilities.js'
 import type { Keyring } from './keyring.js'
 import { ReplayFilter } from './replay-filter.js'
@@ -76,11 +76,11 @@ export class DatagramCipher {
   /** Decrypts a datagram, or returns the reason for rejecting it. */
   open(bytes: Uint8Array): Uint8Array | RejectionReason {
     if (bytes.length < encryptionOverheadBytes || bytes[0] !== magicByte)
-      return securityRejection('not sealed with a network key')
-    if (bytes[1] !== formatVersion) return securityRejection('sealed in another version')
+      return securityRejection('not encrypted with a network key')
+    if (bytes[1] !== formatVersion) return securityRejection('encrypted with a different protocol version')
     const source = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength)
     const key = this.#keyring.find(source.readUInt32BE(2))
-    if (key === undefined) return securityRejection('sealed with another network key, or for another cluster')
+    if (key === undefined) return securityRejection('encrypted with another network key, or for another cluster')
     const nonce = source.subarray(sessionOffset, bodyOffset)
     const decipher = createDecipheriv('aes-256-gcm', key.datagrams, nonce, { authTagLength: tagBytes })
     decipher.setAAD(source.subarray(0, sessionOffset)).setAuthTag(source.subarray(-tagBytes))
@@ -88,16 +88,16 @@ export class DatagramCipher {
     try {
       decipher.final()
     } catch {
-      return securityRejection('sealed with a network key, and forged or damaged')
+      return securityRejection('encrypted with a network key, but forged or corrupted')
     }
     const now = this.#wallClock()
     const ageMs = now - body.readUIntBE(0, timeBytes)
     if (Math.abs(ageMs) > maxClockSkewMs) {
-      return { cause: 'security:clock', reason: `replayed, or clocks differ: ${Math.round(Math.abs(ageMs) / 1_000)} s` }
+      return { code: 'security:clock', reason: `replayed, or clocks differ: ${Math.round(Math.abs(ageMs) / 1_000)} s` }
     }
     const session = source.toString('latin1', sessionOffset, counterOffset)
     const isNew = this.#replayFilter.isNew(session, source.readUInt32BE(counterOffset), now)
-    return isNew ? body.subarray(timeBytes) : { cause: 'security:replay', reason: 'replayed' }
+    return isNew ? body.subarray(timeBytes) : { code: 'security:replay', reason: 'replayed' }
   }
 
   #nextCounter(): number {
@@ -110,5 +110,5 @@ export class DatagramCipher {
 }
 
 function securityRejection(reason: string): RejectionReason {
-  return { cause: 'security', reason }
+  return { code: 'security', reason }
 }

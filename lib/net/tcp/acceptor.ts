@@ -1,5 +1,5 @@
 import type { Socket } from 'node:net'
-import type { RejectionCause, RejectionReason } from '../../common/pure/rejection-cause.js'
+import type { RejectionCode, RejectionReason } from '../../common/pure/rejection-code.js'
 import { formatAddress, remoteHost } from '../address/address.js'
 import type { Authenticator } from '../auth/authenticator.js'
 import { offersNetworkKey } from '../auth/client-hello.js'
@@ -20,7 +20,7 @@ export interface AcceptorHandlers {
   /** If set, receives all non-peer connections, and `http` is never called. */
   server?: PortServer | undefined
   /** Reports a connection that was rejected and closed. */
-  rejected(from: string, reason: string, cause: RejectionCause): void
+  rejected(from: string, reason: string, code: RejectionCode): void
 }
 
 /** Receives the result of reading the first bytes of a connection. The socket is paused. */
@@ -34,10 +34,10 @@ interface DetectionHandlers<P> {
 type AbandonReason = 'late' | 'closing'
 
 const protocolRejections: Record<SniffedProtocol, RejectionReason> = {
-  peer: { cause: 'security', reason: 'speaks openly, without a key' },
-  tls: { cause: 'security', reason: 'speaks TLS, and no key is set here' },
-  http: { cause: 'protocol', reason: 'speaks HTTP' },
-  unknown: { cause: 'protocol', reason: 'not a peer' },
+  peer: { code: 'security', reason: 'unencrypted connection without a key' },
+  tls: { code: 'security', reason: 'uses TLS, but this peer has no key' },
+  http: { code: 'protocol', reason: 'uses HTTP' },
+  unknown: { code: 'protocol', reason: 'not a peer' },
 }
 
 const emptyBuffer = Buffer.alloc(0)
@@ -120,7 +120,8 @@ export class Acceptor {
       socket.destroy()
       return undefined
     }
-    const evict = (): void => this.#reject(socket, 'slow to send its hello, and the limit was reached', 'slow')
+    const evict = (): void =>
+      this.#reject(socket, 'slow to send its hello while the connection limit was reached', 'slow')
     const permit = this.#connectionLimit.acquire(remoteHost(remoteAddress), evict)
     if (typeof permit !== 'string') {
       socket.on('close', permit.release)
@@ -142,8 +143,8 @@ export class Acceptor {
       socket.unshift(head)
       this.#handlers.peer(socket, permit.markIdentified)
     } else {
-      const { reason, cause } = protocolRejections[protocol]
-      this.#reject(socket, reason, cause)
+      const { reason, code } = protocolRejections[protocol]
+      this.#reject(socket, reason, code)
     }
   }
 
@@ -154,7 +155,7 @@ export class Acceptor {
         this.#pendingSockets.delete(socket)
         this.#handlers.peer(tls, permit.markIdentified)
       },
-      rejected: (reason, cause) => this.#pendingSockets.has(socket) && this.#reject(socket, reason, cause),
+      rejected: (reason, code) => this.#pendingSockets.has(socket) && this.#reject(socket, reason, code),
     })
     socket.on('close', () => this.#pendingSockets.delete(socket))
   }
@@ -222,10 +223,10 @@ export class Acceptor {
     else socket.destroy()
   }
 
-  #reject(socket: Socket, reason: string, cause: RejectionCause): void {
+  #reject(socket: Socket, reason: string, code: RejectionCode): void {
     const from = formatAddress(remoteHost(socket.remoteAddress), socket.remotePort ?? 0)
     this.#pendingSockets.delete(socket)
     socket.destroy()
-    this.#handlers.rejected(from, reason, cause)
+    this.#handlers.rejected(from, reason, code)
   }
 }

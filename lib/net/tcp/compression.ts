@@ -6,7 +6,7 @@
  * No state is kept between chunks, so a connection needs no extra memory, and compressed and plain chunks can
  * alternate. Brotli at quality 1 matches deflate's ratio in about half the time.
  */
-import type { RejectionReason } from '../../common/pure/rejection-cause.js'
+import type { RejectionReason } from '../../common/pure/rejection-code.js'
 import { errorCodeOf } from '../../common/thrown.js'
 
 /**
@@ -52,16 +52,16 @@ export function compress(parts: readonly Uint8Array[], bytes: number): Uint8Arra
  */
 export function decompress(payload: Uint8Array, maxBytes: number): Uint8Array | RejectionReason {
   const end = lengthBytes + ((payload[0]! << 8) | payload[1]!)
-  if (end > payload.length) return { cause: 'malformed', reason: 'truncated compressed chunk' }
+  if (end > payload.length) return { code: 'malformed', reason: 'truncated compressed chunk' }
   const maxOutputLength = Math.min(maxBytes, payload.length * maxExpansion)
   let plain: Uint8Array
   try {
     plain = loadZlib().brotliDecompressSync(payload.subarray(lengthBytes, end), { maxOutputLength })
   } catch (error) {
-    if (errorCodeOf(error) !== 'ERR_BUFFER_TOO_LARGE') return { cause: 'malformed', reason: 'corrupt compressed chunk' }
+    if (errorCodeOf(error) !== 'ERR_BUFFER_TOO_LARGE') return { code: 'malformed', reason: 'corrupt compressed chunk' }
     const reason = `compressed chunk of ${payload.length} bytes expands to more than ${maxOutputLength}`
-    return { cause: 'size', reason }
+    return { code: 'size', reason }
   }
   if (plain.length >= Math.max(minCompressibleBytes, payload.length)) return plain
-  return { cause: 'malformed', reason: `compressed chunk of ${payload.length} bytes expands to only ${plain.length}` }
+  return { code: 'malformed', reason: `compressed chunk of ${payload.length} bytes expands to only ${plain.length}` }
 }

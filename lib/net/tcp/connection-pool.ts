@@ -2,7 +2,7 @@ import { randomBytes } from 'node:crypto'
 import { connect, type Socket } from 'node:net'
 import { setImmediate as immediate } from 'node:timers/promises'
 import type { TLSSocket } from 'node:tls'
-import type { RejectionCause } from '../../common/pure/rejection-cause.js'
+import type { RejectionCode } from '../../common/pure/rejection-code.js'
 import { outsideRequest } from '../../common/async/context.js'
 import { dropOldest } from '../../common/pure/bounded.js'
 import { refSystemTimers } from '../../common/async/timers.js'
@@ -115,7 +115,7 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
       peer: (socket, identified) => this.#addIncomingConnection(socket, identified),
       http: options.handlers.http?.bind(options.handlers),
       server: options.handlers.server,
-      rejected: (from, reason, cause) => this.#reportRejection(from, reason, cause),
+      rejected: (from, reason, code) => this.#reportRejection(from, reason, code),
     })
     this.#links = new LinkTable(options.limits, options.traffic)
     this.#inputLimit = new InputLimit(options.limits.inputBudgetMs, () => performance.now())
@@ -346,9 +346,9 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     }
     const foreign = hello.cluster !== cluster
     if (foreign || hello.name === name) {
-      const clusters = `of cluster ${JSON.stringify(hello.cluster)}, not ${JSON.stringify(cluster)}`
+      const clusters = `in cluster ${JSON.stringify(hello.cluster)}, not ${JSON.stringify(cluster)}`
       if (foreign) connection.reject(clusters, 'cluster')
-      else connection.reject(`has our own name, ${name}`, 'security:name')
+      else connection.reject(`has the same name as this peer, ${name}`, 'security:name')
       if (dialledLink !== undefined) this.#onDialFailed(dialledLink, 'unreachable')
       return
     }
@@ -421,11 +421,11 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     }
   }
 
-  rejected(connection: PeerConnection, reason: string, cause: RejectionCause): void {
+  rejected(connection: PeerConnection, reason: string, code: RejectionCode): void {
     // Send our hello message anyway, so that a peer from another release learns which protocol version to use.
     if (!connection.isOutbound && connection.isPeer && connection.sentHelloSerial === undefined)
       this.#sendHello(connection)
-    this.#reportRejection(connection.remoteAddress, reason, cause)
+    this.#reportRejection(connection.remoteAddress, reason, code)
   }
 
   closed(connection: PeerConnection, error: NodeJS.ErrnoException | undefined): void {
@@ -444,9 +444,9 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     }
   }
 
-  #reportRejection(from: string, reason: string, cause: RejectionCause): void {
+  #reportRejection(from: string, reason: string, code: RejectionCode): void {
     this.#options.traffic.rejected++
-    if (!this.#isClosing) this.#options.handlers.rejected(from, reason, cause)
+    if (!this.#isClosing) this.#options.handlers.rejected(from, reason, code)
   }
 
   get #isClosing(): boolean {
@@ -529,7 +529,7 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     const isFirstReset = isReset && !link.wasClosedBeforeHello
     if (isReset && !isFirstReset) {
       const causes = 'it has another key, or is not a peer, or is out of file descriptors (EMFILE)'
-      this.#reportRejection(link.name, `closes the connection before its hello: ${causes}`, 'security:closed')
+      this.#reportRejection(link.name, `closed the connection before its hello: ${causes}`, 'security:closed')
     }
     link.wasClosedBeforeHello = isFirstReset
     if (isFirstReset && !this.#isClosing) this.#dial(link)

@@ -1,4 +1,4 @@
-import type { RejectionReason } from '../../common/pure/rejection-cause.js'
+import type { RejectionReason } from '../../common/pure/rejection-code.js'
 import { compress, decompress } from './compression.js'
 
 /**
@@ -192,19 +192,19 @@ export class FrameDecoder {
   }
 
   #validateHeader(length: number): RejectionReason | undefined {
-    if (length > maxChunkBytes) return { cause: 'size', reason: `chunk of ${length} bytes, more than ${maxChunkBytes}` }
+    if (length > maxChunkBytes) return { code: 'size', reason: `chunk of ${length} bytes, more than ${maxChunkBytes}` }
     if ((this.#header & compressedBit) !== 0) {
-      return this.allowsCompression ? undefined : { cause: 'malformed', reason: 'unexpected compressed chunk' }
+      return this.allowsCompression ? undefined : { code: 'malformed', reason: 'unexpected compressed chunk' }
     }
     const bulk = this.#header >= bulkBit
     const more = (this.#header & moreChunksBit) !== 0
     if (more && !(bulk && length === maxChunkBytes)) {
-      return { cause: 'malformed', reason: 'chunk that is neither whole nor the last' }
+      return { code: 'malformed', reason: 'partial chunk that is not the last' }
     }
-    if (bulk && length === 0) return { cause: 'malformed', reason: 'empty chunk' }
+    if (bulk && length === 0) return { code: 'malformed', reason: 'empty chunk' }
     const total = bulk ? this.#bulkBytes + length : length
     return total > this.maxFrameBytes
-      ? { cause: 'size', reason: `frame of more than ${this.maxFrameBytes} bytes` }
+      ? { code: 'size', reason: `frame of more than ${this.maxFrameBytes} bytes` }
       : undefined
   }
 
@@ -233,7 +233,7 @@ export class FrameDecoder {
 
   #onCompressedChunk(payload: Uint8Array): RejectionReason | undefined {
     const plain = decompress(payload, maxChunkBytes)
-    if ('cause' in plain) return plain
+    if ('code' in plain) return plain
     this.#header -= compressedBit
     this.decompressedBytes += plain.length
     this.savedBytes += plain.length - payload.length

@@ -29,7 +29,7 @@ export class TlsHandshakes {
     socket.on('close', () => {
       if (this.#pendingHandshakes.get(key) !== handlers) return
       this.#pendingHandshakes.delete(key)
-      handlers.rejected('broke off the TLS handshake', 'security')
+      handlers.rejected('aborted the TLS handshake', 'security')
     })
     this.#server.emit('connection', socket)
   }

@@ -1,4 +1,4 @@
-import type { RejectionCause } from '../../common/pure/rejection-cause.js'
+import type { RejectionCode } from '../../common/pure/rejection-code.js'
 import type { TimerCoalescer } from '../../common/time/timer-coalescer.js'
 import { printWarning } from '../../common/warnings.js'
 import type { Notice } from '../../gossip/effects.js'
@@ -79,8 +79,8 @@ export class Diagnosis {
    * Whether a datagram that was rejected for its timestamp probably went stale in the socket buffer while this process
    * was stalled. If so, it doesn't indicate clock skew.
    */
-  isCausedByStall(cause: RejectionCause): boolean {
-    if (cause !== 'security:clock') return false
+  isCausedByStall(code: RejectionCode): boolean {
+    if (code !== 'security:clock') return false
     const now = this.#deps.clock.now()
     return this.#inactiveMs(now) >= stallThresholdMs || now < this.#resumedAt + staleDatagramGraceMs
   }
@@ -133,10 +133,10 @@ export class Diagnosis {
   }
 
   /** Called when this peer or a remote peer has rejected a message or connection. */
-  rejected(address: string, reason: string, cause: RejectionCause): void {
+  rejected(address: string, reason: string, code: RejectionCode): void {
     this.#checks?.seeds.onRejected(address, reason)
-    if ((cause === 'blocked' || cause === 'security:closed') && this.#hasDescriptorShortage(address)) return
-    this.#checks?.rejections.add(address, reason, cause)
+    if ((code === 'blocked' || code === 'security:closed') && this.#hasDescriptorShortage(address)) return
+    this.#checks?.rejections.add(address, reason, code)
   }
 
   /** Whether connections to a peer fail because either side has run out of file descriptors. */

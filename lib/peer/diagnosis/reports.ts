@@ -3,7 +3,7 @@ import { systemKey } from '../names.js'
 import { maxProblemsPerKind, type Problem, problemKinds, maxProblemTextLength } from '../health/problems.js'
 
 /**
- * The name under which a peer advertises its problems, as JSON. Earlier releases forward the value without reading it.
+ * The name under which a peer advertises its problems, as JSON.
  */
 export const problemsAdvertisementName = 'health'
 export const problemsAdvertisementKey = systemKey(problemsAdvertisementName)

@@ -1,4 +1,4 @@
-import type { RejectionCause } from '../../common/pure/rejection-cause.js'
+import type { RejectionCode } from '../../common/pure/rejection-code.js'
 import { outsideRequest } from '../../common/async/context.js'
 import { type BackpressureMessage, channels } from '../../diagnostics.js'
 import type { Clock } from '../../common/time/clock.js'
@@ -33,7 +33,7 @@ export interface DeliveryDeps {
   getDeletionTimestamp(key: string): number
   /** Called when a local key has changed. */
   onLocalWrite(): void
-  rejected(from: string, reason: string, cause: RejectionCause): void
+  rejected(from: string, reason: string, code: RejectionCode): void
 }
 
 /** Delivers updates from other peers to the user's handlers, event listeners and diagnostics channels. */
@@ -162,7 +162,7 @@ export class Delivery {
         if (channel.trust.hasSubscribers) channel.trust.publish({ self, peer: notice.peer })
         return
       case 'rejected':
-        return this.#deps.rejected(notice.from, notice.reason, notice.cause)
+        return this.#deps.rejected(notice.from, notice.reason, notice.code)
       case 'drain':
         this.publishBackpressure('drained')
         this.beliefs.retryPostponed()

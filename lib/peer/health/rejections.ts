@@ -1,4 +1,4 @@
-import type { RejectionKind } from '../../common/pure/rejection-cause.js'
+import { toRejectionKind, type RejectionCode, type RejectionKind } from '../../common/pure/rejection-code.js'
 import type { Rejection } from '../types.js'
 
 const reportIntervalMs = 10_000
@@ -32,9 +32,9 @@ export class Rejections {
   }
 
   /** Counts a rejection, and reports it unless it is a duplicate or the rate limit has been reached. */
-  add(address: string, reason: string, kind: RejectionKind): void {
+  add(address: string, reason: string, code: RejectionCode): void {
     this.total++
-    this.byKind[kind]++
+    this.byKind[toRejectionKind(code)]++
     this.#unreportedCount++
     const now = this.#now()
     if (now >= this.#intervalEndsAt) {
@@ -46,6 +46,6 @@ export class Rejections {
     this.#reportedInInterval.add(key)
     const count = this.#unreportedCount
     this.#unreportedCount = 0
-    this.#report({ address, reason, count })
+    this.#report({ address, code, reason, count })
   }
 }

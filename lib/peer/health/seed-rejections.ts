@@ -1,4 +1,4 @@
-import type { RejectionKind } from '../../common/pure/rejection-cause.js'
+import type { RejectionKind } from '../../common/pure/rejection-code.js'
 import type { Clock } from '../../common/time/clock.js'
 import type { GossipView } from '../../gossip/views.js'
 import { ipFamily, parseAddress } from '../../net/address/address.js'

@@ -119,7 +119,7 @@ export class QueueNotices implements PeerObserver {
 
   frame(bytes: Uint8Array, from: string): void {
     const notice = readFrame(bytes)
-    if (notice === undefined) this.#port.rejected(from, 'malformed notice of a queue')
+    if (notice === undefined) this.#port.rejected(from, 'malformed queue notice')
     else this.#engine?.receive(notice)
   }
 

@@ -169,7 +169,7 @@ t.test('two seeds back off if TCP between them is blocked, even if their logs ar
   for (const peer of [a, b]) peer.start(1, [a, b]).set('large', 'x'.repeat(5_000))
   cluster.run(15_000)
   t.ok(Math.max(...counts.slice(10)) <= 4, counts.join(' '))
-  t.match(a.reported('rejected').at(-1), { from: b.name, cause: 'blocked' })
+  t.match(a.reported('rejected').at(-1), { from: b.name, code: 'blocked' })
 })
 
 t.test('a seed is reported as blocked only if a dial fails after the seed responded to a datagram probe', async (t) => {

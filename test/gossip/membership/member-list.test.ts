@@ -270,7 +270,7 @@ t.test('at maxPeers, a new live peer replaces the member that departed earliest'
   home.notices()
   t.equal(home.memberList.getOrAdd(nameOf(5), 1, 1, undefined, 3_000), undefined, 'all members are alive')
   t.same(home.notices(), [
-    { kind: 'rejected', from: nameOf(5), reason: 'too many peers: maxPeers is 2', cause: 'limit:peers' },
+    { kind: 'rejected', from: nameOf(5), reason: 'too many peers: maxPeers is 2', code: 'limit:peers' },
   ])
 })
 

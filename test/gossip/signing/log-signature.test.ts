@@ -369,7 +369,9 @@ t.test('a signature is not valid for another incarnation, name or cluster', asyn
 t.test('a relay cannot claim that tombstones were garbage-collected beyond the last signed version', async (t) => {
   const scene = new Scene(true)
   scene.loot.log.gcVersion = 2 ** 40
-  t.throws(() => scene.newcomer.take(scene.passOn(0), now, nameOfHostile), { message: /beyond what its owner signed/ })
+  t.throws(() => scene.newcomer.take(scene.passOn(0), now, nameOfHostile), {
+    message: /entries beyond the signed version/,
+  })
   scene.newcomer.take(scene.owner.delta(0, 10_000, true, now) as Uint8Array, now)
   t.strictSame(scene.newcomer.visible(now), scene.owner.visible(now))
 })

@@ -654,8 +654,8 @@ t.test('invalid records are rejected', async (t) => {
   refused(record(Kind.set, 1, '', 'm'.repeat(1_025)), /over the limit/)
   refused((writer) => {
     writer.raw(Uint8Array.of(omittedSetKind, 1, 1, 0x61, 8, 0, 0xff))
-  }, /leaves out an entry without a reason/)
-  refused((writer) => record(Kind.set, 1, 'a', 'b')(writer), /ends too early/)
+  }, /omits an entry without a reason/)
+  refused((writer) => record(Kind.set, 1, 'a', 'b')(writer), /truncated message/)
   refused((writer) => {
     record(Kind.set, 1, 'a', 'b')(writer)
     record(Kind.set, Number.MAX_SAFE_INTEGER, 'a', 'b')(writer)

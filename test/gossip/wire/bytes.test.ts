@@ -140,19 +140,20 @@ t.test('invalid text is rejected', async (t) => {
     [0xc3, 0x28],
     [0xff],
   ]
-  for (const codes of bad) malformed(t, () => new Reader(Uint8Array.of(codes.length, ...codes)).text(100), 'not text')
+  for (const codes of bad)
+    malformed(t, () => new Reader(Uint8Array.of(codes.length, ...codes)).text(100), 'invalid UTF-8')
 })
 
 t.test('lengths beyond the message or the limit are rejected', async (t) => {
   const long = written((writer) => writer.varint(Number.MAX_SAFE_INTEGER))
   malformed(t, () => new Reader(long).bytes(10), 'over the limit')
   malformed(t, () => new Reader(long).text(10), 'over the limit')
-  malformed(t, () => new Reader(long).bytes(Infinity), 'ends too early')
-  malformed(t, () => new Reader(Uint8Array.of(3, 1, 2)).bytes(10), 'ends too early')
+  malformed(t, () => new Reader(long).bytes(Infinity), 'truncated message')
+  malformed(t, () => new Reader(Uint8Array.of(3, 1, 2)).bytes(10), 'truncated message')
   malformed(t, () => new Reader(Uint8Array.of(3, 1, 2, 3)).bytes(2), 'over the limit')
-  malformed(t, () => new Reader(new Uint8Array(3)).u32(), 'ends too early')
-  malformed(t, () => new Reader(new Uint8Array(5)).u48(), 'ends too early')
-  malformed(t, () => new Reader(new Uint8Array(0)).u8(), 'ends too early')
+  malformed(t, () => new Reader(new Uint8Array(3)).u32(), 'truncated message')
+  malformed(t, () => new Reader(new Uint8Array(5)).u48(), 'truncated message')
+  malformed(t, () => new Reader(new Uint8Array(0)).u8(), 'truncated message')
 })
 
 t.test('numbers above Number.MAX_SAFE_INTEGER are rejected', async (t) => {
@@ -162,7 +163,7 @@ t.test('numbers above Number.MAX_SAFE_INTEGER are rejected', async (t) => {
     () => new Reader(Uint8Array.of(0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f)).varint(),
     'number too large',
   )
-  malformed(t, () => new Reader(Uint8Array.of(0x80, 0x80)).varint(), 'ends too early')
+  malformed(t, () => new Reader(Uint8Array.of(0x80, 0x80)).varint(), 'truncated message')
   t.equal(new Reader(Uint8Array.of(0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x0f)).varint(), Number.MAX_SAFE_INTEGER)
 })
 

@@ -26,8 +26,8 @@ t.test('the leading header bytes and the message kind numbers never change', asy
 })
 
 t.test('readHeader() reports whether a message is from another protocol, version or cluster', async (t) => {
-  const noMessage = { cause: 'protocol', reason: 'not a message' }
-  const foreign = { cause: 'cluster', reason: 'another cluster' }
+  const noMessage = { code: 'protocol', reason: 'not a message' }
+  const foreign = { code: 'cluster', reason: 'another cluster' }
   t.strictSame(
     readHeader(
       header((bytes) => (bytes[0] = 0x75)),
@@ -43,7 +43,7 @@ t.test('readHeader() reports whether a message is from another protocol, version
       header((bytes) => (bytes[1] = 2)),
       tag,
     ),
-    { cause: 'cluster', reason: 'another version' },
+    { code: 'cluster', reason: 'another version' },
   )
   t.strictSame(readHeader(header(), clusterTag('another')), foreign)
   t.strictSame(
@@ -60,7 +60,7 @@ t.test('a malformed header is rejected', async (t) => {
     t.throws(() => readHeader(reader, tag), { name: 'Malformed', message })
   }
   const whole = header().source
-  for (let length = 11; length < whole.length; length++) refused(new Reader(whole, 0, length), 'ends too early')
+  for (let length = 11; length < whole.length; length++) refused(new Reader(whole, 0, length), 'truncated message')
   refused(header(undefined, { ...sender, name: 'nobody' }), 'not a peer name')
   refused(header(undefined, { ...sender, name: `${'a'.repeat(300)}:1` }), 'over the limit')
   refused(header(undefined, { ...sender, incarnation: maxCounter + 1 }), 'number too large')

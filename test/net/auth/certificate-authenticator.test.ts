@@ -31,11 +31,11 @@ t.test('both sides reject a certificate from another CA', async (t) => {
   const { port, next } = await listen(t, withCertificate('one'))
   const trusting = withCertificate('stranger')
   t.type(await dial(t, trusting, port), TLSSocket, 'in TLS 1.3 the client finishes before the server verifies')
-  t.match(await next(), /^certificate refused: /)
+  t.match(await next(), /^certificate rejected: /)
   const elsewhere = withCertificate('stranger', 'elsewhere')
   const error = (await dial(t, elsewhere, port)) as NodeJS.ErrnoException
-  t.match(elsewhere.explainError(error, false), /^certificate refused: /)
-  t.equal(await next(), 'broke off the TLS handshake')
+  t.match(elsewhere.explainError(error, false), /^certificate rejected: /)
+  t.equal(await next(), 'aborted the TLS handshake')
 })
 
 t.test('NODE_TLS_REJECT_UNAUTHORIZED=0 does not disable certificate verification', async (t) => {
@@ -48,7 +48,7 @@ t.test('NODE_TLS_REJECT_UNAUTHORIZED=0 does not disable certificate verification
 t.test('a client without a certificate is rejected, even if it has a network key', async (t) => {
   const { port, next } = await listen(t, withCertificate('one'))
   await secure(t, connect({ port, host: '127.0.0.1', rejectUnauthorized: false }))
-  t.match(await next(), /^certificate refused: /)
+  t.match(await next(), /^certificate rejected: /)
   t.type(await dial(t, withKey(), port), Error)
 })
 
@@ -63,7 +63,7 @@ t.test('a connection survives certificate renewal, but not a change of CA', asyn
   t.equal(authenticator.rejectionReason(server, '127.0.0.2:9'), undefined)
   ours.replace(certificatesOf('stranger', 'elsewhere'))
   authenticator.renew()
-  t.equal(authenticator.rejectionReason(server, '127.0.0.2:9'), 'certificate of a former authority')
+  t.equal(authenticator.rejectionReason(server, '127.0.0.2:9'), 'certificate from a previous authority')
   t.type(await dial(t, withCertificate('stranger', 'elsewhere'), port), TLSSocket)
   t.type(await next(), TLSSocket)
   t.throws(() => ours.replace(certificatesOf('two')), /not for 127\.0\.0\.1/)

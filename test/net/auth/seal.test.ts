@@ -57,7 +57,10 @@ t.test('a different network key or cluster name is reported as a mismatch, not a
   const sealed = sealOf([old]).seal(parts)
   t.match(text(sealOf([young]).open(sealed)), /another network key, or for another cluster/)
   t.match(text(sealOf([old], Date.now, 'other').open(sealed)), /another network key, or for another cluster/)
-  t.match(text(sealOf([old]).open(Buffer.from('t plain as plain can be, and long enough to be sealed'))), /not sealed/)
+  t.match(
+    text(sealOf([old]).open(Buffer.from('t plain as plain can be, and long enough to be sealed'))),
+    /not encrypted/,
+  )
 })
 
 t.test("peers that are one step apart in a key rotation can decrypt each other's messages", async (t) => {
@@ -96,5 +99,5 @@ t.test("a datagram is rejected if the sender's clock is more than 30 s ahead", a
   const now = 1_800_000_000_000
   const b = sealOf([old], () => now)
   t.equal(text(b.open(sealOf([old], () => now + 29_000).seal(parts))), 'one two')
-  t.match(b.open(sealOf([old], () => now + 31_000).seal(parts)), { cause: 'security:clock', reason: /clocks differ/ })
+  t.match(b.open(sealOf([old], () => now + 31_000).seal(parts)), { code: 'security:clock', reason: /clocks differ/ })
 })

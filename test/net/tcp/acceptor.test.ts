@@ -103,7 +103,7 @@ t.test('rejects garbage, incomplete requests, and HTTP or TLS if they are not en
   for (const bytes of ['GET / HTTP/1.1\r\n', Uint8Array.of(0x16, 3, 1, 0), 'SSH-2.0', 'PO']) {
     await closed(await send(bytes))
   }
-  t.strictSame(log, ['speaks HTTP', 'speaks TLS, and no key is set here', 'not a peer', 'no hello within 50 ms'])
+  t.strictSame(log, ['uses HTTP', 'uses TLS, but this peer has no key', 'not a peer', 'no hello within 50 ms'])
 })
 
 t.test('when too many connections have sent nothing, new connections evict the oldest', async (t) => {

@@ -86,11 +86,11 @@ t.test('decompress() enforces the limits on decompressed size and compression ra
 t.test('a truncated or corrupt payload is rejected', async (t) => {
   const payload = Buffer.from(compressed(Buffer.from(logText(10_000)))!)
   for (const length of [0, 1, 2, payload.length - 1]) {
-    t.match(decompress(payload.subarray(0, length), maxChunkBytes), { cause: 'malformed', reason: /^truncated/ })
+    t.match(decompress(payload.subarray(0, length), maxChunkBytes), { code: 'malformed', reason: /^truncated/ })
   }
   payload.writeUInt16BE(payload.length - 3)
   for (const corrupt of [payload, Buffer.alloc(300), Buffer.concat([Buffer.of(1, 0), Buffer.alloc(256, 0xff)])]) {
-    t.match(decompress(corrupt, maxChunkBytes), { cause: 'malformed', reason: /^corrupt/ })
+    t.match(decompress(corrupt, maxChunkBytes), { code: 'malformed', reason: /^corrupt/ })
   }
 })
 
@@ -131,7 +131,7 @@ t.test('the backlog is measured in uncompressed bytes', async (t) => {
 t.test('frame and chunk size limits apply to the decompressed data', async (t) => {
   const frame = Buffer.alloc(100_001)
   t.equal(decoderOf(100_001).decoder.push(wireOf(queueOf(frame))), undefined)
-  t.match(decoderOf(100_000).decoder.push(wireOf(queueOf(frame))), { cause: 'size', reason: /^frame of more/ })
+  t.match(decoderOf(100_000).decoder.push(wireOf(queueOf(frame))), { code: 'size', reason: /^frame of more/ })
   const short = { header: bulkBit + moreChunksBit + compressedBit + 8_192, parts: [payloadOf(60_000, 8_192)] }
   t.match(decoderOf().decoder.push(Buffer.concat(encodeChunks([short]))), { reason: /neither whole nor the last/ })
 })
@@ -147,7 +147,7 @@ t.test('acknowledgments can arrive between the chunks of a frame', async (t) => 
 t.test('compressed chunks and acknowledgments are rejected unless compression was negotiated', async (t) => {
   for (const bytes of [wireOf(queueOf(Buffer.alloc(10_000))), encodeAcks(1)]) {
     const { received, decoder } = decoderOf(1 << 20, false)
-    t.strictSame(decoder.push(bytes), { cause: 'malformed', reason: 'unexpected compressed chunk' })
+    t.strictSame(decoder.push(bytes), { code: 'malformed', reason: 'unexpected compressed chunk' })
     t.strictSame(received, { frames: [], acks: 0 })
   }
 })

@@ -132,7 +132,7 @@ t.test('invalid lengths are rejected before the payload arrives', async (t) => {
     t.match(decoder.push(header(value))?.reason, reason)
     t.equal(frames.length + decoder.bufferedBytes, 0)
   }
-  t.match(decoderOf(100).decoder.push(header(101)), { cause: 'size', reason: /frame of more than 100 bytes/ })
+  t.match(decoderOf(100).decoder.push(header(101)), { code: 'size', reason: /frame of more than 100 bytes/ })
   t.equal(decoderOf(100).decoder.push(header(100)), undefined)
 })
 

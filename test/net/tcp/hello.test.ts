@@ -60,14 +60,14 @@ t.test('an optional trailing byte overrides the compression flags, and unknown v
 t.test('a different protocol version is rejected with a reason that gives both version numbers', async (t) => {
   const frame = Buffer.from(frameOf(encodeHello(hello)))
   frame[0] = 2
-  t.strictSame(decodeHello(frame), { cause: 'cluster', reason: 'protocol version 2, not 1' })
+  t.strictSame(decodeHello(frame), { code: 'cluster', reason: 'protocol version 2, not 1' })
 })
 
 t.test('a hello message is rejected if its peer name is not a canonical, connectable address', async (t) => {
   for (const name of ['', ':9000', 'localhost', '127.0.0.1:0', 'LOCALHOST:1', '[0::1]:1', 'a:1\0']) {
     t.match(
       decodeHello(frameOf(encodeHello({ ...hello, name }))),
-      { cause: 'malformed', reason: /^malformed/ },
+      { code: 'malformed', reason: /^malformed/ },
       JSON.stringify(name),
     )
   }

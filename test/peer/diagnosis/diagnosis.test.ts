@@ -381,10 +381,10 @@ t.test('a peer warns if it repeatedly rejects the same host, but not after just 
       'security',
       /a peer at 10.0.0.7 has another key, or none .*; give all peers the same net/,
     ],
-    ['of cluster "a", not "b"', 'cluster', /belongs to another cluster \(of cluster "a", not "b"\); give/],
+    ['in cluster "a", not "b"', 'cluster', /belongs to another cluster \(in cluster "a", not "b"\); give/],
     ['replayed, or clocks differ: 90 s', 'security:clock', /has clock skew .*; synchronize the clocks/],
-    ['answers datagrams, but TCP does not get through', 'blocked', /cannot be reached over TCP/],
-    ['has our own name, 127.0.0.1:9000', 'security:name', /uses the same address as this peer/],
+    ['responds over UDP, but TCP does not get through', 'blocked', /cannot be reached over TCP/],
+    ['has the same name as this peer, 127.0.0.1:9000', 'security:name', /uses the same address as this peer/],
   ] as const) {
     for (let i = 0; i < 6; i++) {
       transport.handlers?.rejected(`10.0.0.7:${50_000 + i}`, reason, cause)

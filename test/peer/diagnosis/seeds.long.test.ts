@@ -35,12 +35,12 @@ t.test('without a logger, an isolated peer warns once, listing its seeds and why
     expect(await start([locked.name], { network: 'b'.repeat(32) }), `${locked.name} (no network key in common)`)
     expect(
       await start([`:${port}`, foreign.name]),
-      `127.0.0.1:${port} (not a peer), ${foreign.name} (of cluster "other", not "telepathine")`,
+      `127.0.0.1:${port} (not a peer), ${foreign.name} (in cluster "other", not "telepathine")`,
     )
     const listed = await start([foreign.name])
     listed.addPeer(listed.name)
     expected.push(
-      `${listed.name} is not ready: the seed ${foreign.name} rejects this peer (of cluster "other", not "telepathine")`,
+      `${listed.name} is not ready: the seed ${foreign.name} rejects this peer (in cluster "other", not "telepathine")`,
     )
 
     // These peers must not warn: one has no seeds, one is itself a seed, and one has found another peer.

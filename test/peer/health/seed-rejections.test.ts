@@ -29,13 +29,13 @@ function refusals(seeds: readonly string[], seedAddresses = [...seeds]) {
   return { world, refusing, gossip }
 }
 
-const foreign = 'of cluster "a", not "b"'
+const foreign = 'in cluster "a", not "b"'
 
 t.test('an isolated peer is not ready while its seed rejects it, and becomes ready once it has joined', async (t) => {
   const { world, refusing } = refusals(['a:1'])
   t.equal(refusing.notReadyReason, undefined)
   refusing.add('a:1', foreign, 'cluster')
-  t.match(refusing.notReadyReason, /^the seed a:1 rejects this peer \(of cluster "a", not "b"\)/)
+  t.match(refusing.notReadyReason, /^the seed a:1 rejects this peer \(in cluster "a", not "b"\)/)
   world.joined = ['a:1']
   world.live = 1
   t.equal(refusing.notReadyReason, undefined)
@@ -191,8 +191,8 @@ async function refusedBy(t: Test, seed: string, options: TelepathineOptions): Pr
 t.test('/readyz and the peer:rejected event report why a seed rejects the peer', async (t) => {
   t.match(await refused(t, { cluster: 'a' }, { cluster: 'b' }), /cluster "a", not "b"/)
   t.match(await refused(t, { network: key }, { network: otherKey }), /no network key in common/)
-  t.match(await refused(t, { network: key }, {}), /^closes the connection before its hello/)
-  t.match(await refused(t, {}, { network: key }), /^closes the connection before its hello/)
+  t.match(await refused(t, { network: key }, {}), /^closed the connection before its hello/)
+  t.match(await refused(t, {}, { network: key }), /^closed the connection before its hello/)
 })
 
 t.test('a cluster name mismatch is classified correctly even if the name has words such as "key"', async (t) => {
@@ -238,7 +238,7 @@ t.test('a seed that is reachable over UDP but not over TCP is reported', async (
   await once(firewall, 'listening')
   firewall.on('message', (bytes) => firewall.send(bytes, seed.port, '127.0.0.1'))
   const reason = await refusedBy(t, `127.0.0.1:${firewall.address().port}`, {})
-  t.equal(reason, 'answers datagrams, but TCP does not get through')
+  t.equal(reason, 'responds over UDP, but TCP does not get through')
   t.strictSame(seed.livePeers(), [], 'the peer has not joined')
 })
 

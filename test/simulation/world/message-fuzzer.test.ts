@@ -26,7 +26,7 @@ t.test('peers reject random, corrupted and wrong-cluster messages, and ignore re
     if (i % 50 === 0) peers[i % 4]?.set(`key ${i % 3}`, Uint8Array.of(i & 255, i >> 8))
     world.run(10)
   }
-  for (const reason of ['another cluster', 'damaged on the way', 'not a message']) {
+  for (const reason of ['another cluster', 'corrupted in transit', 'not a message']) {
     t.ok((reasons.get(reason) ?? 0) > 50, `${reason}: ${reasons.get(reason)} times`)
   }
   t.ok(
