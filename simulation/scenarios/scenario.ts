@@ -22,10 +22,7 @@ export interface Settings {
   readonly steps: number | undefined
   /** The kinds of step to omit. Used by the chaos and dispatch scenarios. */
   readonly without: readonly string[]
-  /**
-   * The package directory of another release, which about half of the peers run. Used by the chaos and dispatch
-   * scenarios.
-   */
+  /** The package directory of another release, which about half of the peers run in scenarios with random faults. */
   readonly beside: string | undefined
 }
 
