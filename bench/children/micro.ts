@@ -200,7 +200,7 @@ const parts: Record<MicrobenchmarkName, () => Operation> = {
     const message = [randomBytes(60), randomBytes(940)]
     return () => {
       const opened = ours.open(theirs.seal(message))
-      if ('cause' in opened) throw new Error(opened.reason)
+      if ('code' in opened) throw new Error(opened.reason)
       return opened
     }
   },

@@ -1,3 +1,4 @@
+import type { RejectionCode } from '../../lib/common/pure/rejection-code.js'
 import type { Bandwidth } from '../../simulation/world/bandwidth.js'
 import type { CallFactData } from './calls/facts.js'
 import type { Limits, NetworkStep, KeyScope } from './plan.js'
@@ -78,7 +79,7 @@ type MembershipFact =
   | { readonly is: 'summed'; readonly sum: number }
   | { readonly is: 'peer:new' | 'peer:start' | 'peer:forgotten'; readonly peer: string }
   | { readonly is: 'peer:stop'; readonly peer: string; readonly reason: string }
-  | { readonly is: 'peer:rejected'; readonly reason: string }
+  | { readonly is: 'peer:rejected'; readonly code: RejectionCode | undefined; readonly reason: string }
   /** `stop()` rejected because some peers didn't confirm the last writes. */
   | { readonly is: 'unconfirmed'; readonly message: string }
   /** `stop()` warned that some writes didn't reach any peer. */

@@ -98,10 +98,10 @@ export class LimitsAndErrorsModel implements SubModel {
         if (fact.isOwn) usage.unreported--
         return this.#check('crash', fact.isOwn, () => `${process.label} emitted ${fact.message}`)
       case 'peer:rejected':
-        if (this.#isExpectedRejection(fact.reason, process)) return this.#check.excuse('rejection')
+        if (this.#isExpectedRejection(fact, process)) return this.#check.excuse('rejection')
         return this.#check(
           'rejection',
-          fact.reason.includes('leaves out') && this.#hasDifferentLimits(process),
+          fact.code === 'size:entries' && this.#hasDifferentLimits(process),
           () => `${process.label} rejected: ${fact.reason}`,
         )
       case 'unconfirmed':
@@ -120,10 +120,11 @@ export class LimitsAndErrorsModel implements SubModel {
   }
 
   /** Whether an injected network fault explains the rejection that a peer reported. */
-  #isExpectedRejection(reason: string, process: ProcessState): boolean {
+  #isExpectedRejection({ code, reason }: FactOf<'peer:rejected'>, process: ProcessState): boolean {
     const { reach, settledAt } = this.#truth
+    // `rejectable-transport.ts` gives this reason. Its code would also match an invalid signature.
     if (reason.includes('another key')) return reach.rejectsUntil >= settledAt
-    return reason.includes('does not get through') && !reach.wasUnaffected(process, settledAt)
+    return code === 'blocked' && !reach.wasUnaffected(process, settledAt)
   }
 
   /** Whether a peer that is shutting down might have been unable to reach another peer. */

@@ -160,7 +160,7 @@ const planted: Record<Rule, Plant[]> = {
     ),
     edit('answered', (fact) => [{ ...fact, result: fact.id + 1 }]),
   ],
-  rejection: [edit('said', beside({ is: 'peer:rejected', reason: 'malformed' }))],
+  rejection: [edit('said', beside({ is: 'peer:rejected', code: 'malformed', reason: 'malformed' }))],
   omission: [(facts) => views('viewed', 2, noKeysOf(0))(lowerLimit(facts))],
   refusal: [edit('said', beside({ is: 'refused', op: 'set', code: 'ERR_OVERLOAD', bytes: 9, keyBytes: 1 }))],
   members: [views('viewed', 2, () => ({ live: [] }))],

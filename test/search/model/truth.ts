@@ -120,6 +120,7 @@ export class RunGroundTruth {
       case 'seeded':
         return void (this.lastAddPeerAt = fact.at)
       case 'peer:rejected': {
+        // Only the text says which peer skipped the entries, and because of which limit.
         const [, by, limit] = /^(\S+) leaves out entries .* its (\w+) is/.exec(fact.reason) ?? []
         if (limit !== undefined) process.omissions[by === process.name ? 'own' : 'others'].add(limit)
         if (fact.reason.endsWith('the peer that passed them on')) process.omissions.own.add('source')
