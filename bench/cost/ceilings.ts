@@ -21,7 +21,7 @@ export const maxCostRatios: Readonly<Record<string, Readonly<Record<string, numb
   job: { trips: 1, statements: 1.02 },
   delivery: { trips: 1, statements: 1.02 },
   backlog: { trips: 1.02 },
-  polling: { trips: 1.02 },
+  polling: { trips: 1 },
   session: { reading: 1, writing: 1 },
   set: { instructions: 1.05 },
   spreading: { datagrams: 1.02, bytes: 1.05 },

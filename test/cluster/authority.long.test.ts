@@ -5,7 +5,7 @@ import { Telepathine } from '../../lib/index.js'
 import { runTrialHandshake } from '../../lib/net/auth/trial-handshake.js'
 import { authority, certificate, dayMs, type IssuedCertificate, skipWithoutOpenssl } from '../fixtures/issuer.js'
 import { fileTimeoutMs } from '../fixtures/limits.js'
-import { mixedClusterReleases, releasedPackage } from '../fixtures/release.js'
+import { previousRelease, releasedPackage } from '../fixtures/release.js'
 import { until } from '../fixtures/until.js'
 import { captureWarnings } from '../fixtures/warnings.js'
 
@@ -62,9 +62,11 @@ t.test('long-running peers stay connected through each step of a CA rotation', o
   t.strictSame([b.livePeers(), b.getRemote(a.name, 'kept')], [[a.name], 1])
 })
 
-for (const { version, commit } of mixedClusterReleases) {
-  t.test(`a peer on release ${version} accepts a long-running peer that switched to a new CA`, options, async (t) => {
-    const released = (await import(`${await releasedPackage(commit)}/dist/lib/index.js`)) as {
+t.test(
+  `a peer on release ${previousRelease.version} accepts a long-running peer that switched to a new CA`,
+  options,
+  async (t) => {
+    const released = (await import(`${await releasedPackage()}/dist/lib/index.js`)) as {
       Telepathine: typeof Telepathine
     }
     const { old, switched, next } = rotation()
@@ -73,8 +75,8 @@ for (const { version, commit } of mixedClusterReleases) {
     const other = await start(t, switched, own, 0, released.Telepathine)
     await allConverse(own, other)
     t.strictSame(other.livePeers(), [own.name])
-  })
-}
+  },
+)
 
 t.test('a peer that trusts only the new CA can join peers that still trust both CAs', options, async (t) => {
   const { trusting, switched, next } = rotation()

@@ -4,14 +4,7 @@ import t, { type Test } from 'tap'
 import type { TelepathineOptions } from '../../lib/index.js'
 import { bundle } from '../fixtures/bundle.js'
 import { fileTimeoutMs } from '../fixtures/limits.js'
-import {
-  mixedClusterReleases,
-  firstRelease,
-  buildCurrentPackage,
-  type PublishedRelease,
-  releasedPackage,
-  releases,
-} from '../fixtures/release.js'
+import { buildCurrentPackage, releasedPackage } from '../fixtures/release.js'
 import { Script } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
 import { counterShares } from '../http/fixtures/counter-shares.js'
@@ -25,17 +18,13 @@ const network = 'the key of this test'
 const present = await buildCurrentPackage(t)
 const program = await bundle(join(import.meta.dirname, 'fixtures/counting-peer.ts'), join(present, 'counting-peer.mjs'))
 
-for (const release of mixedClusterReleases) {
-  const restarts = release === releases.at(-1) ? 30 : 9
+t.test('with counterHandoff, 30 restarts add no counter shares', async (t) => {
+  await restartUnderTraffic(t, { counterHandoff: true, restarts: 30, sharesPerRestart: 0 })
+})
 
-  t.test(`with counterHandoff and a ${release.version} peer, ${restarts} restarts add no counter shares`, async (t) => {
-    await restartUnderTraffic(t, release, { counterHandoff: true, restarts, sharesPerRestart: 0 })
-  })
-
-  t.test(`without counterHandoff, each restart adds a share per counter (${release.version} peer)`, async (t) => {
-    await restartUnderTraffic(t, release, { counterHandoff: false, restarts: 3, sharesPerRestart: counterCount })
-  })
-}
+t.test('without counterHandoff, each restart adds a share per counter', async (t) => {
+  await restartUnderTraffic(t, { counterHandoff: false, restarts: 3, sharesPerRestart: counterCount })
+})
 
 interface Plan {
   readonly counterHandoff: boolean
@@ -44,17 +33,16 @@ interface Plan {
 }
 
 /**
- * Replaces the current-version peers (pods) one at a time while a peer running `release` stays up. Checks the counter
- * totals and the number of shares.
+ * Replaces the current-version peers (pods) one at a time while a peer on the previous release stays up. Checks the
+ * counter totals and the number of shares.
  */
-async function restartUnderTraffic(t: Test, release: PublishedRelease, plan: Plan): Promise<void> {
+async function restartUnderTraffic(t: Test, plan: Plan): Promise<void> {
   const { counterHandoff, restarts, sharesPerRestart } = plan
-  const hasCounters = release !== firstRelease
-  const old = await startPeer(t, await releasedPackage(release.commit), {}, hasCounters ? counterCount : 0, [])
+  const old = await startPeer(t, await releasedPackage(), {}, counterCount, [])
   const startPod = (): Promise<Peer> => startPeer(t, present, { counterHandoff }, counterCount, [old.name])
   const pods: Peer[] = []
   while (pods.length < podCount) pods.push(await startPod())
-  const writers = (): Peer[] => (hasCounters ? [old, ...pods] : pods)
+  const writers = (): Peer[] => [old, ...pods]
   const sharesOfAll = (): Promise<number[]> => Promise.all(writers().map(counterShares))
   const sharesAfter = (count: number): number => writers().length * counterCount + count * sharesPerRestart
   await until(async () => (await sharesOfAll()).every((shares) => shares === sharesAfter(0)))
@@ -75,7 +63,7 @@ async function restartUnderTraffic(t: Test, release: PublishedRelease, plan: Pla
   for (const peer of writers()) {
     let totals: readonly number[] = []
     await until(async () => isDeepStrictEqual(({ totals } = await peer.ask('report')).totals, expected))
-    t.strictSame(totals, expected, `exact totals on ${peer === old ? release.version : 'a pod'}`)
+    t.strictSame(totals, expected, `exact totals on ${peer === old ? 'the previous release' : 'a pod'}`)
     t.equal(await counterShares(peer), sharesAfter(restarts), 'and the same number of shares')
   }
   await until(async () => (await old.ask('report')).livePeers === podCount)

@@ -202,7 +202,7 @@ function helloFrames(): Uint8Array[] {
 
 function readHello(bytes: Uint8Array): void {
   const hello = decodeHello(bytes)
-  if ('cause' in hello) return
+  if ('code' in hello) return
   assert.deepEqual(decodeHello(encodeHello(hello).subarray(preamble.length + 4)), hello)
 }
 
@@ -245,13 +245,13 @@ function seal(): (bytes: Uint8Array) => void {
   const ring = new Keyring(['a key for fuzzing only'], 'fuzz')
   const [ours, theirs] = [new DatagramCipher(ring), new DatagramCipher(ring)]
   return (bytes) => {
-    assert.ok('cause' in ours.open(bytes))
+    assert.ok('code' in ours.open(bytes))
     const sealed = theirs.seal([bytes])
     const at = (bytes[0] ?? 0) % sealed.length
     const changed = Buffer.from(sealed)
     changed[at]! ^= (bytes[1] ?? 0) | 1
-    assert.ok('cause' in ours.open(changed))
-    assert.ok('cause' in ours.open(sealed.subarray(0, at)))
+    assert.ok('code' in ours.open(changed))
+    assert.ok('code' in ours.open(sealed.subarray(0, at)))
     assert.deepEqual(Buffer.from(ours.open(sealed) as Uint8Array), Buffer.from(bytes))
     assert.deepEqual(ours.open(sealed), { code: 'security:replay', reason: 'replayed' })
   }

@@ -1,6 +1,12 @@
 import t from 'tap'
 import { Reader, Writer } from '../../lib/gossip/wire/bytes.js'
-import { Capabilities, encodeCapabilities, localCapabilities, versions } from '../../lib/gossip/capabilities.js'
+import {
+  Capabilities,
+  capabilitiesKey,
+  encodeCapabilities,
+  localCapabilities,
+  versions,
+} from '../../lib/gossip/capabilities.js'
 import { defaultConfig } from '../../lib/gossip/config.js'
 import { Kind, reservedKey } from '../../lib/gossip/state/entry.js'
 import { Expiry } from '../../lib/gossip/state/expiry.js'
@@ -14,12 +20,9 @@ import { bytesOf, textOf } from './fixtures/members.js'
 const announcing = (...names: string[]): { capabilities: Capabilities } => ({
   capabilities: new Capabilities(encodeCapabilities(versions, names)),
 })
-/** Announces no capabilities, like the first release. */
-const silent = { capabilities: undefined }
 
 t.test('capabilities round-trip through encoding and decoding', async (t) => {
   const { capabilities } = announcing('one', 'two')
-  t.same(capabilities.versions, versions)
   t.same([...capabilities.additions], ['one', 'two'])
 })
 
@@ -28,9 +31,7 @@ t.test("unknown fields in a later release's capabilities are ignored", async (t)
   writer.varint(6)
   for (let i = 0; i < 6; i++) for (const version of [1, i + 1]) writer.varint(version)
   writer.text('one')
-  const { versions: ranges, additions } = new Capabilities(writer.take())
-  t.same(ranges, { gossip: [1, 1], hello: [1, 2], calls: [1, 3], datagrams: [1, 4] })
-  t.same([...additions], ['one'])
+  t.same([...new Capabilities(writer.take()).additions], ['one'])
 })
 
 t.test('malformed capabilities decode to an empty set of protocol extensions, without throwing', async (t) => {
@@ -39,51 +40,19 @@ t.test('malformed capabilities decode to an empty set of protocol extensions, wi
   }
 })
 
-t.test('all peers learn which protocol extensions the others support, even those that have set no keys', async (t) => {
-  const cluster = new Cluster(announcing('new'))
+t.test('the announcement is hidden from the application', async (t) => {
+  const cluster = new Cluster()
   const [a, b, c] = [cluster.add(), cluster.add(), cluster.add()] as const
   a.start(1)
   a.set('key', 'value')
   for (const peer of [b, c]) peer.start(1, [a])
   cluster.until(() => cluster.isWhole(), 5_000)
-  for (const peer of cluster.peers) {
-    for (const other of cluster.peers) t.ok(peer.gossip.view.understands(other.name, 'new'))
-    t.notOk(peer.gossip.view.understands(b.name, 'other'))
-    t.ok(peer.gossip.view.allUnderstand('new'))
-  }
   t.same(b.keys(a), ['key'], 'the announcement is not among the keys')
   t.same(
     b.reported('set').map(({ key }) => key),
     ['key'],
     'nor among the notices',
   )
-})
-
-t.test('allUnderstand() returns false while any live peer lacks the protocol extension', async (t) => {
-  const cluster = new Cluster(announcing('new'))
-  const first = cluster.add().start(1)
-  const old = cluster.add(silent).start(1, [first])
-  cluster.until(() => cluster.isWhole(), 5_000)
-  t.notOk(first.gossip.view.allUnderstand('new'))
-  old.leave()
-  cluster.until(() => first.live().length === 0, 5_000)
-  t.ok(first.gossip.view.allUnderstand('new'))
-  cluster.again(old).start(2, [first])
-  cluster.until(() => cluster.isWhole(), 5_000)
-  t.ok(first.gossip.view.allUnderstand('new'))
-})
-
-t.test('peers that announce no capabilities still relay the capabilities of others', async (t) => {
-  const cluster = new Cluster(announcing('new'))
-  const [olds, seed] = [[] as Peer[], cluster.add(silent).start(1)]
-  for (let i = 0; i < 3; i++) olds.push(cluster.add(silent).start(1, [seed]))
-  const first = cluster.add().start(1, [seed])
-  cluster.until(() => cluster.isWhole(), 5_000)
-  const late = cluster.add()
-  cluster.cut(first, late)
-  late.start(1, [seed])
-  cluster.until(() => late.gossip.view.understands(first.name, 'new'), 5_000)
-  t.notOk(late.gossip.view.understands(seed.name, 'new'))
 })
 
 const listener = {
@@ -163,7 +132,8 @@ t.test('messages and sections of unknown kinds are counted in the stats instead 
   t.same(b.reported('rejected'), [])
 })
 
-t.test('this release announces its protocol versions under a system key', async (t) => {
-  t.equal(systemKey('v'), '\0v')
-  t.same(localCapabilities.versions, versions)
+t.test('this release announces every extension that 1.9.0 checks for, under a system key', async (t) => {
+  t.equal(systemKey('v'), capabilitiesKey)
+  const checked = 'causes newcomers direct observers omissions gaps receipts tables loads pulls'.split(' ')
+  t.same([...localCapabilities.additions], [...checked, 'v2'])
 })

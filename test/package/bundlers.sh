@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Uses a packed tarball with the newest bundlers, the newest Jest and compiler, and the newest dependencies it allows.
-# Usage: test/package/bundlers.sh telepathine-1.0.0.tgz
+# Usage: test/package/bundlers.sh <tarball>
 set -euo pipefail
 
 tarball=$(realpath "$1")

@@ -2,7 +2,7 @@
 # Uses a packed tarball as a stranger would: looks at it, installs it in an empty project, imports it, requires it, does
 # what the documents say, compiles against its types, runs its command. Each package has the version of our own
 # lock file; bundlers.sh tries the newest ones.
-# Usage: test/package/consumer.sh telepathine-1.0.0.tgz [page]…
+# Usage: test/package/consumer.sh <tarball> [page]…
 # Without a page, it follows all documents.
 set -euo pipefail
 

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs the last commit by its git URL, for which npm has to build the package itself. The same must come out as is in
 # the tarball, which consumer.sh tries.
-# Usage: test/package/giturl.sh telepathine-1.0.0.tgz
+# Usage: test/package/giturl.sh <tarball>
 set -euo pipefail
 
 tarball=$(realpath "$1")

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs Keyv's own test suite on the adapter of a packed tarball, with Keyv 5 and 6. It tests a folder and memory, and
 # PostgreSQL if QUEUE has its URL.
-# Usage: test/package/keyv.sh telepathine-1.0.0.tgz
+# Usage: test/package/keyv.sh <tarball>
 set -euo pipefail
 
 tarball=$(realpath "$1")

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs a packed tarball and runs fixtures/features.mjs on one runtime or installer, which must be on the path.
 # docs/runtimes.md has the results. `windows` takes the path of node.exe.
-# Usage: test/package/runtimes.sh telepathine-1.0.0.tgz node|permission|pnpm|pnp|bun|deno|windows [node.exe]
+# Usage: test/package/runtimes.sh <tarball> node|permission|pnpm|pnp|bun|deno|windows [node.exe]
 set -euo pipefail
 
 tarball=$(realpath "$1")

@@ -2,7 +2,9 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import { fileTimeoutMs } from '../fixtures/limits.js'
-import { releases } from '../fixtures/release.js'
+import { previousRelease } from '../fixtures/release.js'
+import { projectRoot } from '../fixtures/script.js'
+import { unannounced } from './surface/announced.js'
 import { mistakes, narrowings } from './surface/narrowings.js'
 import { surface, surfaceFile } from './surface/write.js'
 
@@ -14,10 +16,24 @@ t.test('the stored API snapshot matches the source code', async (t) => {
   t.equal(await surface(), present, 'npm run surface writes it anew')
 })
 
-// Each release is backward compatible with the previous one, so checking the latest covers them all.
-t.test('the API has no breaking changes since the latest release', async (t) => {
-  const file = join(import.meta.dirname, 'surface', `${releases.at(-1)?.commit.slice(0, 7)}.txt`)
-  t.strictSame(narrowings(readFileSync(file, 'utf8'), present), [])
+t.test('the changelog lists every breaking change since the previous release', async (t) => {
+  const released = readFileSync(
+    join(import.meta.dirname, 'surface', `${previousRelease.commit.slice(0, 7)}.txt`),
+    'utf8',
+  )
+  const changelog = readFileSync(join(projectRoot, 'CHANGELOG.md'), 'utf8')
+  t.strictSame(unannounced(narrowings(released, present), changelog), [])
+})
+
+t.test("a break is announced only by its full name, among the newest release's breaking changes", async (t) => {
+  const breaks = ['a: Peer.send is gone', `commands: run.'--fast' is gone`, 'metrics: Metrics.calls_total is gone']
+  const release = (text: string, other = ''): string =>
+    `## 2\n\n### Breaking changes\n\n${text}\n\n### Fixes\n\n${other}\n`
+  const all = '`Peer.send`, `--fast` and `calls_total`'
+  t.strictSame(unannounced(breaks, release(all)), [])
+  t.strictSame(unannounced(breaks, release('`Peer`, `send`, `run`, `Metrics` and --fast')), breaks)
+  t.strictSame(unannounced(breaks, release('', all)), breaks, 'not in another subsection')
+  t.strictSame(unannounced(breaks, `## 3\n\n${release(all)}`), breaks, 'nor for an earlier release')
 })
 
 t.test('the API snapshot declares every name that it refers to', async (t) => {

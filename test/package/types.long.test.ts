@@ -7,7 +7,6 @@ import t from 'tap'
 import ts from 'typescript'
 import { fileTimeoutMs } from '../fixtures/limits.js'
 import { readPage } from '../fixtures/markdown.js'
-import { releasedPackage, releases } from '../fixtures/release.js'
 import { projectRoot } from '../fixtures/script.js'
 
 t.setTimeout(fileTimeoutMs)
@@ -18,17 +17,13 @@ const folder = join(import.meta.dirname, 'types')
  * Compiles files in the `types` directory, and returns the errors for each. If `files` provides a file's content, that
  * file exists only in memory.
  */
-function messages(files: ReadonlyMap<string, string | undefined>, sources = projectRoot): Map<string, string[]> {
+function messages(files: ReadonlyMap<string, string | undefined>): Map<string, string[]> {
   const { config } = ts.readConfigFile(join(folder, 'tsconfig.json'), ts.sys.readFile) as { config: object }
   const { options } = ts.parseJsonConfigFileContent(config, ts.sys, folder)
-  const paths = Object.entries(options.paths ?? {}).map(([name, [path = '']]): [string, string[]] => [
-    name,
-    [path.replace('../../..', sources)],
-  ])
   const texts = new Map([...files].map(([name, text]) => [join(folder, name), text]))
   const host = ts.createCompilerHost(options)
   host.readFile = (path) => texts.get(path) ?? ts.sys.readFile(path)
-  const program = ts.createProgram([...texts.keys()], { ...options, paths: Object.fromEntries(paths) }, host)
+  const program = ts.createProgram([...texts.keys()], options, host)
   return new Map(
     [...files.keys()].map((name) => {
       const file = program.getSourceFile(join(folder, name))
@@ -89,9 +84,4 @@ t.test('the TypeScript examples in the guides compile', async (t) => {
   t.ok(examples.length >= 2)
   for (const [i, { path, line }] of examples.entries())
     t.strictSame(found.get(`example-${i}.ts`), [], `${path}:${line}`)
-})
-
-t.test('the type tests without a schema also compile against release 1.1.0', async (t) => {
-  const release = await releasedPackage(releases.find(({ version }) => version === '1.1.0')?.commit)
-  t.strictSame(messages(new Map([['plain.ts', undefined]]), release).get('plain.ts'), [])
 })

@@ -5,14 +5,14 @@ import { partsByPath, getAffectedParts, rerunPartsByPath } from './changes.js'
 import { projectRoot } from './suites.js'
 
 t.test('a changed source file selects the CI jobs that are mapped to its path or that run its tests', async (t) => {
-  const parts = ['cases', 'guides-package', 'long-others', 'programs', 'releases-real', 'runtimes']
+  const parts = ['cases', 'guides-package', 'long-others', 'programs', 'runtimes']
   t.strictSame(getAffectedParts(['lib/servent/new.ts', 'CHANGELOG.md']), parts)
 })
 
 t.test('a changed test file selects the CI jobs that run it', async (t) => {
   t.strictSame(getAffectedParts(['test/queue/amqp/keys.long.test.ts']), ['brokers-engines', 'newer'])
-  t.strictSame(getAffectedParts(['test/cluster/upgrade.long.test.ts']), ['compression', 'nodes-20', 'releases-real'])
-  t.strictSame(getAffectedParts(['test/files/sync.test.ts']), ['archive', 'cases', 'laptop', 'nodes', 'releases-real'])
+  t.strictSame(getAffectedParts(['test/cluster/upgrade.long.test.ts']), ['compression', 'nodes-20'])
+  t.strictSame(getAffectedParts(['test/files/sync.test.ts']), ['archive', 'cases', 'laptop', 'nodes'])
 })
 
 t.test('a change to the transport or its tests selects the CI job for compression', async (t) => {

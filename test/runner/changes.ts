@@ -3,12 +3,12 @@
  * a program, this file reads NUL-terminated paths from stdin.
  */
 import { text } from 'node:stream/consumers'
-import { getSuiteFiles, hasLongCases, releaseSuiteOf, suiteOf, testFiles } from './suites.js'
+import { getSuiteFiles, hasLongCases, suiteOf, testFiles } from './suites.js'
 
 const packagingParts = 'archive laptop guides bundlers projects runtimes'
-const protocolParts = 'long seeds search simulation cost fuzz releases upgrade network kubernetes'
+const protocolParts = 'long seeds search simulation cost fuzz upgrade network kubernetes'
 const socketParts = `${protocolParts} nodes laptop runtimes programs guides-package compression`
-const durableParts = 'long search simulation cost fuzz brokers newer postgres redis releases upgrade network'
+const durableParts = 'long search simulation cost fuzz brokers newer postgres redis upgrade network'
 /**
  * The `.ci/deep` parts that run code from the guides, including behind proxies, in the browser and with each queue
  * driver.
@@ -43,11 +43,11 @@ export const partsByPath: Readonly<Record<string, string>> = {
   'lib/servent/': layerParts,
   'lib/cli/': `${layerParts} archive seeds network`,
   'simulation/README.md': 'guides-package programs-examples browser',
-  'simulation/': 'long seeds search releases programs guides-package browser',
+  'simulation/': 'long seeds search programs guides-package browser',
   'examples/': 'programs guides-package browser network redis',
   'build/': `${packagingParts} cost audit browser`,
   'bench/': 'cost',
-  'test/search/': 'seeds search simulation-seeds releases-simulated cases',
+  'test/search/': 'seeds search simulation-seeds cases',
   'test/kubernetes/': 'kubernetes',
   'docs/api/': '',
   'docs/machines.md': `${guideParts} kubernetes`,
@@ -91,7 +91,7 @@ export function getAffectedParts(paths: readonly string[]): string[] {
 }
 
 function suitesOf(file: string): string[] {
-  const suites = [suiteOf(file), releaseSuiteOf(file), hasLongCases(file) ? 'cases' : undefined]
+  const suites = [suiteOf(file), hasLongCases(file) ? 'cases' : undefined]
   return suites.filter((suite): suite is string => suite !== undefined && suite !== 'quick' && suite !== 'gate')
 }
 

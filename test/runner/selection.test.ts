@@ -31,8 +31,14 @@ t.test("a test or source directory selects the matching directory's quick tests"
 })
 
 t.test('a partial name selects the tests whose path contains it', async (t) => {
-  for (const part of ['repair-mode', 'Repair-Mode', 'repair-mode.ts', 'repair-mode.test.ts', 'repair-mode.test.js']) {
-    t.match(selectTests(part), { shared: { length: 1, 0: /\/repair-mode\.test\.ts$/ } }, part)
+  for (const part of [
+    'gap-detector',
+    'Gap-Detector',
+    'gap-detector.ts',
+    'gap-detector.test.ts',
+    'gap-detector.test.js',
+  ]) {
+    t.match(selectTests(part), { shared: { length: 1, 0: /\/gap-detector\.test\.ts$/ } }, part)
   }
 })
 
@@ -93,7 +99,7 @@ t.test('an argument that matches no test selects nothing', async (t) => {
 
 t.test('the runner explains a bad argument without a stack trace, and runs nothing', async (t) => {
   for (const [args, message] of [
-    [['repair-mode', 'no-such-test'], /^No test matches "no-such-test"\. Pass a test file, a directory, /],
+    [['gap-detector', 'no-such-test'], /^No test matches "no-such-test"\. Pass a test file, a directory, /],
     [['constructor'], /^No test matches "constructor"/],
     [['--jobs', '0'], /^--jobs must be a positive integer, got 0\n$/],
     [['--nope'], /^Unknown option '--nope'\nUsage: /],

@@ -36,14 +36,6 @@ t.test('a new long test runs in .ci/deep by default, rather than in .ci/run', as
   t.equal(suiteOf('test/peer/serving/thing.deep.test.ts'), 'long-others')
 })
 
-t.test('each test that runs against the latest release is also run against all releases', async (t) => {
-  const parts = captures(read('.ci/deep'), /^part (\S+) .* with_all_releases suite\b/gm)
-  t.strictSame(
-    parts.flatMap(getSuiteFiles).sort(),
-    testFiles().filter((file) => /\bmixedClusterReleases\b/.test(read(file))),
-  )
-})
-
 t.test('each directory in lib has quick tests', async (t) => {
   const tested = new Set(
     quickFiles()

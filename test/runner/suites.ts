@@ -137,15 +137,6 @@ export function getTopLevelDir(file: string): string {
 }
 
 /**
- * Returns the `.ci/deep` part that reruns a test file against all earlier releases. Returns undefined unless the file
- * tests mixed-version clusters, which by default only use the latest release.
- */
-export function releaseSuiteOf(file: string): string | undefined {
-  if (!/^import \{[^}]*\bmixedClusterReleases\b/m.test(readFileSync(join(projectRoot, file), 'utf8'))) return undefined
-  return ['gossip', 'simulation', 'search'].includes(getTopLevelDir(file)) ? 'releases-simulated' : 'releases-real'
-}
-
-/**
  * Returns the test files that the `compression` suite reruns with compression forced on. Tests of the `compress` option
  * itself are excluded, because they check its default.
  */
@@ -162,7 +153,6 @@ export function getSuiteFiles(suite: string): string[] {
   if (suite === 'long') return testFiles().filter(isLong)
   if (suite === 'gate') return [...gateFiles]
   if (suite === 'compression') return socketFiles()
-  if (suite.startsWith('releases-')) return testFiles().filter((file) => releaseSuiteOf(file) === suite)
   const files = testFiles().filter((file) => suiteOf(file) === suite)
   if (files.length === 0) return []
   const first = (deepSuites[suite] ?? []).flatMap((start) => files.filter((file) => file.startsWith(start)))

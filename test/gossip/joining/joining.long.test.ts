@@ -1,14 +1,15 @@
 import t from 'tap'
 import { loadRelease } from '../../../simulation/release.js'
 import { fileTimeoutMs } from '../../fixtures/limits.js'
-import { mixedClusterReleases, releasedPackage } from '../../fixtures/release.js'
+import { previousRelease, releasedPackage } from '../../fixtures/release.js'
 import { Cluster, Peer } from '../fixtures/cluster.js'
 
 t.setTimeout(fileTimeoutMs)
 
-for (const { version, commit } of mixedClusterReleases) {
-  t.test(`a new peer in a ${version} cluster reports that it has joined only once it has all keys`, async (t) => {
-    const { Gossip, defaultConfig } = await loadRelease(await releasedPackage(commit))
+t.test(
+  `a new peer in a ${previousRelease.version} cluster reports that it has joined only once it has all keys`,
+  async (t) => {
+    const { Gossip, defaultConfig } = await loadRelease(await releasedPackage())
     for (const streamBytesPerMs of [100_000, 20]) {
       const cluster = new Cluster()
       for (let i = 1; i <= 5; i++) {
@@ -31,5 +32,5 @@ for (const { version, commit } of mixedClusterReleases) {
       )
       t.equal(late.live().length, 5)
     }
-  })
-}
+  },
+)

@@ -24,36 +24,12 @@ function recipients(cluster: Cluster, { name }: Peer): number {
   return beats.length / new Set(beats).size
 }
 
-t.test('a heartbeat goes to two observers, or to all eight if a peer runs an older release', async (t) => {
+t.test('a heartbeat goes to two observers', async (t) => {
   const cluster = Cluster.formed(12)
   const one = cluster.peers[0]!
   cluster.keepsMessages = true
   cluster.run(5_000)
   t.equal(recipients(cluster, one), 2)
-  const old = cluster.add({ capabilities: undefined }).start(1, [one])
-  cluster.run(3_000)
-  cluster.messages.splice(0)
-  cluster.run(5_000)
-  t.equal(recipients(cluster, one), 8)
-  old.leave()
-  cluster.run(3_000)
-  cluster.messages.splice(0)
-  cluster.run(5_000)
-  t.equal(recipients(cluster, one), 2)
-})
-
-t.test("heartbeats rotate among observers even if a new peer's capabilities arrive late", async (t) => {
-  // With this much metadata, one datagram can announce both new peers, but has no room for the second peer's
-  // capabilities.
-  const cluster = new Cluster({ metadata: new Uint8Array(600) })
-  cluster.delay = () => 40
-  for (const count of [4, 2]) {
-    for (let i = 0; i < count; i++) cluster.add().start(1, cluster.peers.slice(0, 1))
-    cluster.run(5_000)
-  }
-  cluster.keepsMessages = true
-  cluster.run(5_000)
-  for (const peer of cluster.peers) t.equal(recipients(cluster, peer), 2, peer.name)
 })
 
 long('the heartbeat rotation stays on schedule while other peers join', async (t) => {

@@ -5,7 +5,7 @@ import { defaultConfig } from '../../../lib/gossip/config.js'
 import { updateChecksum, initialChecksum } from '../../../lib/common/pure/hash.js'
 import { Simulation } from '../../../simulation/index.js'
 import { Cluster, type Peer } from '../fixtures/cluster.js'
-import { fail, ringOf } from '../fixtures/failures.js'
+import { ringOf } from '../fixtures/failures.js'
 import { long } from '../../fixtures/long.js'
 
 /** Returns the routing byte of each broadcast: 0 or 1 for the ring that it is relayed on, or 2 if it is not relayed. */
@@ -68,17 +68,13 @@ t.test('a peer sends the redundant second copy of its latest writes before it le
   t.equal(other.get(one, 'k'), '1')
 })
 
-for (const [what, cluster] of [
-  ['in a cluster of 66 peers', Cluster.formed(66)],
-  ['alongside a peer on an older release', Cluster.formed(6, { capabilities: undefined })],
-] as const) {
-  t.test(`${what}, a key is broadcast on both rings`, async (t) => {
-    cluster.keepsMessages = true
-    cluster.peers[0]!.set('k', '1')
-    cluster.run(30)
-    t.same(new Set(routes(cluster)), new Set([0, 1]))
-  })
-}
+t.test('in a cluster of 66 peers, a key is broadcast on both rings', async (t) => {
+  const cluster = Cluster.formed(66)
+  cluster.keepsMessages = true
+  cluster.peers[0]!.set('k', '1')
+  cluster.run(30)
+  t.same(new Set(routes(cluster)), new Set([0, 1]))
+})
 
 /**
  * Sets 5,000 keys of 100 bytes in one event loop iteration, which is more than a connection accepts without
@@ -133,10 +129,14 @@ long('one slow but progressing connection does not throttle broadcasts to the ot
   }
 })
 
-t.test('a death report reaches every peer even if most relays have crashed too', async (t) => {
-  // Without capabilities, the peers behave like an older release, so ordinary entries are relayed along the rings.
-  const cluster = Cluster.formed(40, { capabilities: undefined })
-  t.ok(fail(cluster, cluster.peers.slice(15), 'crash') <= 10)
+t.test('in a large cluster, a death report reaches every peer even if most relays are unresponsive', async (t) => {
+  const cluster = Cluster.formed(70)
+  const [victim, ...others] = ringOf(cluster) as [Peer, ...Peer[]]
+  const survivors = others.filter((_, i) => i % 4 === 0)
+  for (const peer of others) peer.silent = !survivors.includes(peer)
+  victim.crash()
+  cluster.run(10)
+  t.strictSame(new Set(survivors.map((peer) => peer.live().length)), new Set([68]))
 })
 
 for (const peers of [3, 10]) {
@@ -156,7 +156,7 @@ for (const peers of [3, 10]) {
   })
 }
 
-t.test('an oversized datagram from an earlier release is accepted and relayed over connections', async (t) => {
+t.test('a datagram that is too large to forward is accepted and relayed over connections', async (t) => {
   const cluster = Cluster.formed(5)
   const [writer, relay, ...others] = ringOf(cluster) as [Peer, Peer, ...Peer[]]
   const value = 'x'.repeat(1_280)

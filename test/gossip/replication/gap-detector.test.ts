@@ -50,12 +50,12 @@ for (const kind of ['heartbeat', 'digest']) {
   })
 }
 
-t.test('a duplicate broadcast postpones repair only if some peer runs an earlier release', async (t) => {
-  const isIncoming = (isOn: boolean): boolean => {
+t.test('a broadcast postpones repair only if it has new entries', async (t) => {
+  const isIncoming = (advanced: boolean): boolean => {
     const member = new Member(getIdentity('127.0.0.1:1', 1))
-    const deps = { config: defaultConfig, legacyMode: { isOn }, lagReports: { onBroadcast: () => undefined } }
-    const repeated = { member, gap: false, advanced: false, reached: 5, latest: 9 }
-    new GapDetector(deps as never).expectMoreEntries(repeated as never, 'stream', 0)
+    const deps = { config: defaultConfig, lagReports: { onBroadcast: () => undefined } }
+    const outcome = { member, gap: false, advanced, reached: 5, latest: 9 }
+    new GapDetector(deps as never).expectMoreEntries(outcome as never, 'stream', 0)
     return member.hasEntriesInFlight(1)
   }
   t.strictSame([isIncoming(false), isIncoming(true)], [false, true])

@@ -183,11 +183,10 @@ function behindMembers(lacksSince: (now: number) => number) {
   }))
   const named = (name: string) => members[Number(name)]
   const memberList = { liveCount: 100, getByName: named }
-  const legacyMode = { allowsPulls: () => true }
   const flow = { isReaderOverloaded: () => true, getLagAtVersion: (_: number, now: number) => now - lacksSince(now) }
   return {
     members,
-    laggards: new Laggards(memberList as never, legacyMode as never, undefined as never, flow as never),
+    laggards: new Laggards(memberList as never, undefined as never, flow as never),
   }
 }
 

@@ -3,7 +3,7 @@ import { seededRandom } from '../../../lib/common/pure/random.js'
 import { mixedReleases, loadRelease } from '../../../simulation/release.js'
 import { Simulation } from '../../../simulation/simulation.js'
 import { fileTimeoutMs } from '../../fixtures/limits.js'
-import { mixedClusterReleases, firstRelease, type PublishedRelease, releasedPackage } from '../../fixtures/release.js'
+import { previousRelease, releasedPackage } from '../../fixtures/release.js'
 
 t.setTimeout(fileTimeoutMs)
 
@@ -11,13 +11,12 @@ t.setTimeout(fileTimeoutMs)
  * Peers on two releases join, stall and send events with `newcomers: false` over a lossy network. The simulator's
  * built-in checks detect events that are duplicated, reordered or lost.
  */
-async function sayToPresentPeers(t: Test, release: PublishedRelease): Promise<void> {
-  const released = await loadRelease(await releasedPackage(release.commit))
+async function sayToPresentPeers(t: Test): Promise<void> {
+  const released = await loadRelease(await releasedPackage())
   for (let seed = 1; seed <= 10; seed++) {
     const releaseOf = mixedReleases(seed, seed % 3 === 0 ? undefined : released)
     const sim = new Simulation({ peers: 6, seed, loss: 0.1, releaseOf })
     const dice = seededRandom(seed)
-    const isNew = (index: number): boolean => release !== firstRelease || releaseOf(index, 0) !== released
     /** The events that each peer has received, indexed by peer. */
     const heard: string[][] = []
     /** Each event that was sent, with the number of peers in the cluster at that time. */
@@ -33,7 +32,7 @@ async function sayToPresentPeers(t: Test, release: PublishedRelease): Promise<vo
     for (const index of sim.peers.keys()) listen(index)
     await sim.run(5_000)
     for (let round = 0; round < 12; round++) {
-      const canSpeak = (index: number): boolean => isNew(index) && (stalledUntil.get(index) ?? 0) <= sim.now()
+      const canSpeak = (index: number): boolean => (stalledUntil.get(index) ?? 0) <= sim.now()
       const speakers = [...sim.peers.keys()].filter(canSpeak)
       const speaker = speakers[dice.below(speakers.length)]
       if (speaker === undefined) continue
@@ -60,13 +59,12 @@ async function sayToPresentPeers(t: Test, release: PublishedRelease): Promise<vo
       const missing = expected.filter(({ event }) => !events.includes(event))
       const surplus = events.filter((event) => !expected.some((said) => said.event === event))
       t.strictSame(missing, [], `seed ${seed}: peer ${index} was there`)
-      if (isNew(index)) t.strictSame(surplus, [], `seed ${seed}: peer ${index} was not there`)
+      t.strictSame(surplus, [], `seed ${seed}: peer ${index} was not there`)
     }
   }
 }
 
-for (const release of mixedClusterReleases) {
-  t.test(`events with newcomers: false reach all existing members alongside peers on ${release.version}`, (t) =>
-    sayToPresentPeers(t, release),
-  )
-}
+t.test(
+  `events with newcomers: false reach all existing members alongside peers on ${previousRelease.version}`,
+  sayToPresentPeers,
+)

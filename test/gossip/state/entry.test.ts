@@ -174,22 +174,6 @@ t.test('events cross a healed partition, even if the two sides had forgotten eac
   }
 })
 
-t.test('a peer on the first release relays the members-only flag, but cannot set it itself', async (t) => {
-  const cluster = new Cluster()
-  const first = cluster.add({ capabilities: undefined })
-  first.start(cluster.now)
-  const a = join(cluster, first)
-  cluster.run(1_000)
-  sayToPresent(a, 'present')
-  sayToPresent(first, 'unmarked')
-  first.say('all')
-  cluster.run(1_000)
-  a.silent = true
-  const late = join(cluster, first)
-  cluster.run(3_000)
-  t.strictSame(heard(late).toSorted(), ['all', 'unmarked'])
-})
-
 t.test('signed logs preserve the members-only flag of events', async (t) => {
   const cluster = new Cluster({ identified: true, udp: false })
   const add = (i: number): Peer => cluster.add({}, nameOf(i), new VirtualSignatureProvider(nameOf(i)))

@@ -649,7 +649,7 @@ t.test('invalid records are rejected', async (t) => {
       writer.text(key)
       writer.bytes(bytesOf(value))
     }
-  refused(record(Kind.set, 0, 'a', 'b'), /do not rise/)
+  refused(record(Kind.set, 0, 'a', 'b'), /out of order/)
   refused(record(Kind.set, 1, 'k'.repeat(16_385), 'b'), /over the limit/)
   refused(record(Kind.set, 1, '', 'm'.repeat(1_025)), /over the limit/)
   refused((writer) => {
@@ -659,7 +659,7 @@ t.test('invalid records are rejected', async (t) => {
   refused((writer) => {
     record(Kind.set, 1, 'a', 'b')(writer)
     record(Kind.set, Number.MAX_SAFE_INTEGER, 'a', 'b')(writer)
-  }, /do not rise/)
+  }, /out of order/)
 })
 
 t.test('skipRecords() stops at the end of the encoded records', async () => {

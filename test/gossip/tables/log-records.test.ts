@@ -1,9 +1,5 @@
 import t from 'tap'
 import type { Telepathine } from '../../../lib/index.js'
-import { getPeerPort } from '../../../lib/peer/port.js'
-import { HybridLogicalClock } from '../../../lib/peer/hybrid-logical-clock.js'
-import { encodeValue } from '../../../lib/common/codec/values.js'
-import { recordHeaderBytes, setFlags, writeCopy } from '../../../lib/gossip/tables/record.js'
 import { certificatesOf } from '../../fixtures/tls.js'
 import { MemoryTransport, World } from '../../fixtures/world.js'
 import { long } from '../../fixtures/long.js'
@@ -31,14 +27,6 @@ for (const secured of [false, true]) {
     t.match(entry, { value: 3, by: writer })
     const later = await world.settle(start(late.name).joined())
     t.match(later.map('m').entry('key 4'), { value: 4, by: writer })
-    await world.run(100)
-
-    const record = Uint8Array.from(encodeValue('forged', 100, recordHeaderBytes))
-    new HybridLogicalClock(() => world.clock.wall()).write(record)
-    setFlags(record, 0)
-    getPeerPort(b).advertise('Mm\0key 3', writeCopy({ origin: writer, proof: undefined, record }))
-    await world.run(500)
-    t.match(late.map('m').entry('key 3'), { value: 'forged', by: secured ? b.name : writer })
     await world.stop()
   })
 }

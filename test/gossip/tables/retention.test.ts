@@ -37,17 +37,13 @@ t.test('a pull does not extend table record retention if a per-peer key or an ev
   t.equal(droppedAt(1e6, { lastAppVersion: 1 }), 2_000)
 })
 
-t.test('a lagging reader extends the retention of table records, unless a legacy peer is present', async (t) => {
-  const laggedAt = (isOn: boolean): number => {
-    const log = { maxVersion: 5, tableRecordBytes: 1e6, laggedAt: -Infinity, dropTableRecords: () => [].values() }
-    const memberList = { self: { log: {} }, changes: -1, getById: () => ({ log }) }
-    const store = { slices: new Slices(), isExpiring: () => false, tick() {}, enforceBudgets() {} }
-    const deps = { store, memberList, legacyMode: { isOn }, localLog: {}, config: {}, broadcast: { sentVersion: 0 } }
-    const tables = new TableReplication(deps as never, 1)
-    tables.onRecordLogged(log as never, 0)
-    for (let now = 500; now <= 2_000; now += 500) tables.tick(now)
-    tables.onPartnerVersion({ id: 1, max: 4 } as never, 2_000)
-    return log.laggedAt
-  }
-  t.strictSame([laggedAt(false), laggedAt(true)], [2_000, -Infinity])
+t.test('a lagging reader extends the retention of table records', async (t) => {
+  const log = { maxVersion: 5, tableRecordBytes: 1e6, laggedAt: -Infinity, dropTableRecords: () => [].values() }
+  const memberList = { self: { log: {} }, getById: () => ({ log }) }
+  const store = { slices: new Slices(), isExpiring: () => false, tick() {}, enforceBudgets() {} }
+  const tables = new TableReplication({ store, memberList, config: {}, broadcast: { sentVersion: 0 } } as never, 1)
+  tables.onRecordLogged(log as never, 0)
+  for (let now = 500; now <= 2_000; now += 500) tables.tick(now)
+  tables.onPartnerVersion({ id: 1, max: 4 } as never, 2_000)
+  t.equal(log.laggedAt, 2_000)
 })

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import t, { type Test } from 'tap'
 import { fileTimeoutMs } from '../../fixtures/limits.js'
-import { buildCurrentPackage, releasedPackage, releases } from '../../fixtures/release.js'
+import { buildCurrentPackage, releasedPackage } from '../../fixtures/release.js'
 import { freePorts, Script, scriptFile, entryPointUrl } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
 import { Disks } from '../fixtures/persistent.js'
@@ -222,14 +222,16 @@ t.test('processes that keep restarting in one directory lose no confirmed write'
 })
 
 for (const size of [3, 4]) {
-  t.test(`three processes keep their data after SIGKILL${size === 4 ? ', with a 1.7.0 peer' : ''}`, async (t) => {
-    const disks = new Disks(t)
-    const released = await releasedPackage(releases.find(({ version }) => version === '1.7.0')!.commit)
-    const base = await freePorts(size)
-    const ports = Array.from({ length: size }, (_, i) => base + i)
-    const path = await scriptFile(
-      t,
-      `const [library, port, round, persistShared] = process.argv.slice(2)
+  t.test(
+    `three processes keep their data after SIGKILL${size === 4 ? ', with a peer on the previous release that has no disk' : ''}`,
+    async (t) => {
+      const disks = new Disks(t)
+      const released = await releasedPackage()
+      const base = await freePorts(size)
+      const ports = Array.from({ length: size }, (_, i) => base + i)
+      const path = await scriptFile(
+        t,
+        `const [library, port, round, persistShared] = process.argv.slice(2)
       const { Telepathine } = await import(library)
       const seeds = ${JSON.stringify(ports.map((port) => `127.0.0.1:${port}`))}
       const peer = await new Telepathine(Number(port), seeds, persistShared && { persistShared }).start().joined()
@@ -239,21 +241,22 @@ for (const size of [3, 4]) {
       peer.counter('c').add()
       setInterval(async () => {
         const line = [...map.values()].reduce((sum, n) => sum + n, 0) + ' ' + peer.counter('c').value
-        await peer.flushShared?.()
+        if (persistShared) await peer.flushShared()
         console.log(line)
       }, 50)`,
-    )
-    for (const round of [1, 2, 3]) {
-      const scripts = ports.map((port, i) => {
-        const library = i < 3 ? entryPointUrl('telepathine') : pathToFileURL(join(released, 'dist/lib/index.js')).href
-        return new Script(t, path, [library, `${port}`, `${round}`, ...(i < 3 ? [disks.path(`${i}`)] : [])])
-      })
-      const expected = `${round === 1 ? 11 * size : size} ${round * size}`
-      for (const script of scripts) t.ok(await script.prints((lines) => lines.at(-1) === expected), expected)
-      for (const { child } of scripts) child.kill('SIGKILL')
-      await Promise.all(scripts.map(({ ended }) => ended))
-    }
-  })
+      )
+      for (const round of [1, 2, 3]) {
+        const scripts = ports.map((port, i) => {
+          const library = i < 3 ? entryPointUrl('telepathine') : pathToFileURL(join(released, 'dist/lib/index.js')).href
+          return new Script(t, path, [library, `${port}`, `${round}`, ...(i < 3 ? [disks.path(`${i}`)] : [])])
+        })
+        const expected = `${round === 1 ? 11 * size : size} ${round * size}`
+        for (const script of scripts) t.ok(await script.prints((lines) => lines.at(-1) === expected), expected)
+        for (const { child } of scripts) child.kill('SIGKILL')
+        await Promise.all(scripts.map(({ ended }) => ended))
+      }
+    },
+  )
 }
 
 t.test('the peer command with --persist-shared saves the writes of other peers', async (t) => {

@@ -15,7 +15,7 @@ t.test('the first key is the primary key, and every key can be looked up by its 
 })
 
 t.test('derived keys depend on the network key, cluster name and purpose, but not on the release', async (t) => {
-  const rings = [new Keyring([secret], 'test'), new Keyring([secret], 'other'), new Keyring([`${secret} `], 'test')]
+  const rings = [new Keyring([secret], 'test'), new Keyring([secret], 'other'), new Keyring([`${secret}x`], 'test')]
   const derived = rings.flatMap(({ first: { id, datagrams, connections } }) => [
     id,
     ...[datagrams, connections].map((key) => key.export().toString('hex')),
@@ -29,15 +29,8 @@ t.test('derived keys depend on the network key, cluster name and purpose, but no
 t.test('network keys that differ only in surrounding quotes or a trailing newline are compatible', async (t) => {
   const ringOf = (key: string): Keyring => new Keyring([key], 'test')
   const forms = [secret, `${secret}\n`, `${secret}\r`, `${secret}\r\n`, `"${secret}"`, `'${secret}'`, `"${secret}"\r`]
-  for (const form of forms) {
-    for (const other of forms) {
-      const { id, identity } = ringOf(other).first
-      t.equal(ringOf(form).find(id)?.identity, identity, JSON.stringify([form, other]))
-      t.equal(ringOf(form).identified(identity)?.id, id)
-    }
-  }
   const ids = new Set(forms.map((form) => ringOf(form).first.id))
-  t.equal(ids.size, forms.length, 'each form encrypts with a key of its own, as in other releases')
+  t.equal(ids.size, 1, 'all of them encrypt with the trimmed key')
   t.equal(ringOf(secret).find(ringOf(`${secret}x`).first.id), undefined)
   const short = 'fifteen letters'
   t.equal(ringOf(`"${short}"`).find(ringOf(short).first.id), undefined, 'removing quotes must not make a key too short')

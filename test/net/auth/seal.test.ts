@@ -9,7 +9,7 @@ function sealOf(keys: string[], wall?: () => number, cluster = 'test'): Datagram
 }
 
 function text(opened: ReturnType<DatagramCipher['open']>): string {
-  return 'cause' in opened ? `! ${opened.reason}` : Buffer.from(opened).toString()
+  return 'code' in opened ? `! ${opened.reason}` : Buffer.from(opened).toString()
 }
 
 const parts = [Buffer.from('one '), Buffer.from('two')]

@@ -72,14 +72,14 @@ t.test('a payload is padded to keep its compression ratio at or below 8:1', asyn
 })
 
 t.test('decompress() enforces the limits on decompressed size and compression ratio exactly', async (t) => {
-  for (const [accepted, rejected, cause, reason] of [
+  for (const [accepted, rejected, code, reason] of [
     [[8_000, 1_000], [8_001, 1_000], 'size', 'of 1000 bytes expands to more than 8000'],
     [[65_536, 9_000], [65_537, 9_000], 'size', 'of 9000 bytes expands to more than 65536'],
     [[2_048, 300], [2_047, 300], 'malformed', 'of 300 bytes expands to only 2047'],
     [[3_000, 3_000], [2_999, 3_000], 'malformed', 'of 3000 bytes expands to only 2999'],
   ] as const) {
     t.strictSame(decompress(payloadOf(...accepted), maxChunkBytes), Buffer.alloc(accepted[0]))
-    t.strictSame(decompress(payloadOf(...rejected), maxChunkBytes), { cause, reason: `compressed chunk ${reason}` })
+    t.strictSame(decompress(payloadOf(...rejected), maxChunkBytes), { code, reason: `compressed chunk ${reason}` })
   }
 })
 

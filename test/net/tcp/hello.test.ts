@@ -25,7 +25,7 @@ t.test('a hello message round-trips, and is preceded by the preamble and a lengt
 t.test('a truncated hello message is rejected, and additional fields are ignored', async (t) => {
   const frame = frameOf(encodeHello(hello))
   for (let length = 0; length < frame.length; length++) {
-    t.ok('cause' in decodeHello(frame.subarray(0, length)), `${length} bytes`)
+    t.ok('code' in decodeHello(frame.subarray(0, length)), `${length} bytes`)
   }
   t.strictSame(decodeHello(Buffer.concat([frame, Buffer.from('\x02x')])), hello)
 })
@@ -40,20 +40,6 @@ t.test("the compress option is encoded in the top bits of the hello message's se
     t.equal(frame.readUInt32BE(9), word)
     t.ok(frame.toString().endsWith(hello.name))
     t.strictSame(decodeHello(frame), { ...hello, compress })
-  }
-})
-
-t.test('a hello message from an earlier release never enables compression', async (t) => {
-  const frame = Buffer.from(frameOf(encodeHello(hello)))
-  for (const serial of [1, 2 ** 30, 2 ** 31 - 1]) {
-    frame.writeUInt32BE(serial, 9)
-    t.match(decodeHello(frame), { compress: false })
-  }
-})
-
-t.test('an optional trailing byte overrides the compression flags, and unknown values disable it', async (t) => {
-  for (const [byte, compress] of [false, undefined, true, false].entries()) {
-    t.strictSame(decodeHello(Uint8Array.of(...frameOf(encodeHello(hello)), byte)), { ...hello, compress })
   }
 })
 
@@ -75,5 +61,5 @@ t.test('a hello message is rejected if its peer name is not a canonical, connect
 
 t.test('invalid bytes are rejected without throwing', async () => {
   const bytes = fc.uint8Array({ maxLength: 80 })
-  assertProperty(fc.property(bytes, (rest) => 'cause' in decodeHello(Uint8Array.of(1, ...rest))))
+  assertProperty(fc.property(bytes, (rest) => 'code' in decodeHello(Uint8Array.of(1, ...rest))))
 })

@@ -1,4 +1,4 @@
-/** Type tests for programs without a schema. This file must also compile against release 1.1.0. */
+/** Type tests for programs without a schema. */
 import {
   type HearHandler,
   type Known,

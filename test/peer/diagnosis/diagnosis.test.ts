@@ -401,7 +401,8 @@ t.test('datagrams delayed by a local stall cause a stall warning, not a clock sk
   const { log, transport, peer } = member(world, 9_000)
   const reasons: string[] = []
   peer.on('peer:rejected', ({ reason }) => reasons.push(reason))
-  const readOldDatagram = () => transport.handlers?.rejected('10.0.0.7:9000', 'replayed, or clocks differ: 35 s')
+  const readOldDatagram = () =>
+    transport.handlers?.rejected('10.0.0.7:9000', 'replayed, or clocks differ: 35 s', 'security:clock')
   await world.run(1_500)
   world.now += 35_000
   readOldDatagram()

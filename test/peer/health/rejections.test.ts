@@ -16,13 +16,13 @@ t.test('repeated rejections of one host for one reason are all counted, but repo
   now = 9_999
   rejections.add('10.0.0.1:7', 'noise', 'malformed')
   t.strictSame(told, [
-    { address: '10.0.0.1:1', reason: 'noise', count: 1 },
-    { address: '10.0.0.1:101', reason: 'no key', count: 100 },
-    { address: '[::1]:7', reason: 'noise', count: 1 },
+    { address: '10.0.0.1:1', code: 'malformed', reason: 'noise', count: 1 },
+    { address: '10.0.0.1:101', code: 'malformed', reason: 'no key', count: 100 },
+    { address: '[::1]:7', code: 'malformed', reason: 'noise', count: 1 },
   ])
   now = 10_000
   rejections.add('10.0.0.1:7', 'noise', 'malformed')
-  t.strictSame(told.at(-1), { address: '10.0.0.1:7', reason: 'noise', count: 3 })
+  t.strictSame(told.at(-1), { address: '10.0.0.1:7', code: 'malformed', reason: 'noise', count: 3 })
   t.equal(rejections.total, 105)
   t.equal(
     told.reduce((sum, { count }) => sum + count, 0),
@@ -41,7 +41,7 @@ t.test('the number of reports per interval is capped, regardless of the number o
   t.equal(told.length, 16)
   now += 10_000
   rejections.add('10.9.9.9:1', 'noise', 'malformed')
-  t.strictSame(told.at(-1), { address: '10.9.9.9:1', reason: 'noise', count: 10_000 - 15 })
+  t.strictSame(told.at(-1), { address: '10.9.9.9:1', code: 'malformed', reason: 'noise', count: 10_000 - 15 })
 })
 
 t.test('rejections are counted by kind, not by message', async (t) => {
@@ -49,6 +49,6 @@ t.test('rejections are counted by kind, not by message', async (t) => {
     () => 0,
     () => undefined,
   )
-  for (const kind of ['protocol', 'protocol', 'security'] as const) rejections.add('10.0.0.1:1', 'too many', kind)
+  for (const code of ['protocol', 'protocol', 'security:clock'] as const) rejections.add('10.0.0.1:1', 'too many', code)
   t.match(rejections.byKind, { protocol: 2, security: 1, limit: 0 })
 })

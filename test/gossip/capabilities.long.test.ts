@@ -1,0 +1,72 @@
+/** Tests how peers treat other releases: the previous one shares a cluster, and those without pulls are rejected. */
+import { join } from 'node:path'
+import { pathToFileURL } from 'node:url'
+import t, { type Test } from 'tap'
+import * as present from '../../lib/index.js'
+import { fileTimeoutMs } from '../fixtures/limits.js'
+import { releasedPackage, releases } from '../fixtures/release.js'
+import { until } from '../fixtures/until.js'
+
+t.setTimeout(fileTimeoutMs)
+
+const load = async (commit?: string): Promise<typeof present> =>
+  import(pathToFileURL(join(await releasedPackage(commit), 'dist/lib/index.js')).href)
+const previous = await load()
+const tooOld = await load(releases.find(({ version }) => version === '1.6.0')!.commit)
+
+async function start(t: Test, release: typeof present, seed?: { name: string }, network?: string) {
+  const warnings: string[] = []
+  const logger = { warn: (line: string) => void warnings.push(line), info() {} }
+  const peer = new release.Telepathine(0, seed ? [seed.name] : [], { logger, network })
+  const rejections: present.Rejection[] = []
+  peer.on('peer:rejected', (rejection) => rejections.push(rejection))
+  t.teardown(() => peer.stop())
+  await peer.start().ready()
+  const reports = (): string[] => warnings.filter((line) => line.includes('upgrade all peers to 1.9.0'))
+  return { peer, name: peer.name, rejections, reports }
+}
+
+t.test('a peer whose seed is too old stays incomplete, and reports the upgrade step once', async (t) => {
+  const old = await start(t, tooOld)
+  const { peer, rejections, reports } = await start(t, present, old)
+  await until(() => peer.rejections > 1)
+  t.match(rejections, [{ code: 'cluster:release' }])
+  t.strictSame([peer.isComplete, reports().length], [false, 1])
+})
+
+t.test('a peer that is too old cannot join, and both sides report it', async (t) => {
+  const seed = await start(t, present)
+  await seed.peer.joined()
+  const old = await start(t, tooOld, seed)
+  await until(() => old.rejections.length > 0 && seed.peer.rejections > 1)
+  t.strictSame([seed.peer.livePeers(), seed.peer.isComplete, seed.reports().length], [[], true, 1])
+})
+
+t.test('a peer that joins through the previous release stays incomplete until an old member leaves', async (t) => {
+  const seed = await start(t, previous)
+  const old = await start(t, tooOld, seed)
+  await old.peer.joined()
+  old.peer.map('m').set('kept', 1)
+  await until(() => seed.peer.map('m').has('kept'))
+  const { peer, reports } = await start(t, present, seed)
+  await peer.joined()
+  t.strictSame([peer.isComplete, reports().length], [false, 1])
+  await old.peer.stop()
+  await until(() => peer.isComplete)
+  t.equal(peer.map('m').get('kept'), 1)
+})
+
+t.test('a network key with quotes or line breaks works in both directions with the previous release', async (t) => {
+  const key = 'the key of this test'
+  for (const [ours, theirs] of [
+    [key, `"${key}"\r\n`],
+    [`${key}\n`, key],
+    [` ${key}\n\n`, ` ${key}\n\n`],
+  ]) {
+    const first = await start(t, previous, undefined, theirs)
+    const middle = await start(t, present, first, ours)
+    const last = await start(t, previous, middle, theirs)
+    await until(() => [first, middle, last].every(({ peer }) => peer.livePeers().length === 2))
+    t.strictSame([first.rejections, middle.rejections, last.rejections], [[], [], []])
+  }
+})
