@@ -121,8 +121,8 @@ function generateWorld(seed: number, size: RunSize, random: Random): World {
   const share = size === 'huge' ? 0 : oneOf(0, 0.3, 0.7, 1)
   for (const [name, values] of Object.entries(loweredThresholds)) {
     if (randomChance(random, share)) thresholds[name as Threshold] = oneOf(...values)
-    // This unused draw keeps the plans that tests and planted bugs select by their random seed. The next threshold to be
-    // added can take its place in the list.
+    // This unused draw keeps the plans that tests and planted bugs select by their random seed. Remove it when a
+    // threshold is added or removed, which changes the plans anyway.
     if (name === 'maxFingerprints' && randomChance(random, share)) random.below(3)
   }
   return {
