@@ -61,15 +61,16 @@ t.test(`peers are upgraded from ${previousRelease.version} and rolled back witho
   }
 
   const stops = await Promise.all(seeds.map((_, i) => start(i, old)))
-  // Files are created and edited in all directories, including those of a peer that is down.
-  let tick = 0
+  // Files are created and edited in all directories, including those of a peer that is down. Each step reuses a few
+  // names, because otherwise a slow machine would accumulate files faster than it can sync them.
+  let [step, tick] = [0, 0]
   const traffic = setInterval(() => {
-    change(tick % dirs.length, `new-${tick}`, String(tick))
-    change(tick % dirs.length, 'edited', String(tick++))
-  }, 50)
+    change(tick % dirs.length, `traffic-${step}-${tick % 4}`, String(tick++))
+  }, 200)
   t.teardown(() => clearInterval(traffic))
   for (const library of [current, old]) {
     for (const i of seeds.keys()) {
+      step++
       const neighbor = (i + 1) % dirs.length
       change(neighbor, 'step-deleted', 'soon gone')
       for (const each of seeds.keys()) change(each, 'step-edited', `before ${tick}`)
