@@ -5,7 +5,7 @@ import { defaultConfig } from '../../../lib/gossip/config.js'
 import { updateChecksum, initialChecksum } from '../../../lib/common/pure/hash.js'
 import { Simulation } from '../../../simulation/index.js'
 import { Cluster, type Peer } from '../fixtures/cluster.js'
-import { ringOf } from '../fixtures/failures.js'
+import { fail, ringOf } from '../fixtures/failures.js'
 import { long } from '../../fixtures/long.js'
 
 /** Returns the routing byte of each broadcast: 0 or 1 for the ring that it is relayed on, or 2 if it is not relayed. */
@@ -129,14 +129,17 @@ long('one slow but progressing connection does not throttle broadcasts to the ot
   }
 })
 
-t.test('in a large cluster, a death report reaches every peer even if most relays are unresponsive', async (t) => {
+t.test('in a large cluster, a death report goes directly to every peer, as relays may have failed too', async (t) => {
   const cluster = Cluster.formed(70)
-  const [victim, ...others] = ringOf(cluster) as [Peer, ...Peer[]]
-  const survivors = others.filter((_, i) => i % 4 === 0)
-  for (const peer of others) peer.silent = !survivors.includes(peer)
-  victim.crash()
-  cluster.run(10)
-  t.strictSame(new Set(survivors.map((peer) => peer.live().length)), new Set([68]))
+  cluster.keepsMessages = true
+  t.ok(fail(cluster, cluster.peers.slice(-1), 'crash') <= 20)
+  const senders = cluster.messages.flatMap(({ bytes }) => {
+    const reader = new Reader(bytes)
+    const header = readHeader(reader, clusterTag(defaultConfig.cluster))
+    return 'kind' in header && header.kind === Message.news && reader.u8() === 0 ? [header.name] : []
+  })
+  const sent = cluster.peers.map(({ name }) => senders.filter((sender) => sender === name).length)
+  t.equal(Math.max(...sent), 68)
 })
 
 for (const peers of [3, 10]) {
