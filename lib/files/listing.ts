@@ -10,11 +10,6 @@ export const ListingStatus = {
    * The file exists, even if it can't be published. A name that ends in `/` is a directory whose contents are unknown.
    */
   present: 1,
-  /**
-   * The directory was empty when first seen, but now has files. It may still be the mount point of an unmounted volume
-   * that holds older files. Receivers treat its contents as unknown, as they do for `present`.
-   */
-  partial: 2,
 } as const
 
 /** Identifies one run of a {@link FileInput}. */
