@@ -639,7 +639,7 @@ t.test('garbage on the TCP port is rejected and counted, and the transport keeps
     'our own name': [encodeHello({ ...hello, name: a.name }), /same name as this peer/],
     'a frame that is too long': [Buffer.concat([whole, frame(0x3fff_ffff)]), /chunk of/],
     'a chunk that is no chunk': [Buffer.concat([whole, frame(0x4000_0001)]), /chunk/],
-    'half a frame': [Buffer.concat([whole, frame(500), Buffer.alloc(100)]), /half a frame/],
+    'half a frame': [Buffer.concat([whole, frame(500), Buffer.alloc(100)]), /incomplete frame/],
   }
   let count = 0
   for (const [what, [says, reason]] of Object.entries(cases)) {

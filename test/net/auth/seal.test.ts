@@ -46,8 +46,8 @@ t.test('a changed, missing or added byte is detected', async (t) => {
   for (let i = 0; i < sealed.length; i++) {
     const changed = Buffer.from(sealed)
     changed[i]! ^= 1 << (i % 8)
-    t.match(text(b.open(changed)), /^! (not )?sealed/, `byte ${i}`)
-    t.match(text(b.open(sealed.subarray(0, i))), /^! (not )?sealed/, `${i} bytes`)
+    t.match(text(b.open(changed)), /^! (not )?encrypted/, `byte ${i}`)
+    t.match(text(b.open(sealed.subarray(0, i))), /^! (not )?encrypted/, `${i} bytes`)
   }
   t.match(text(b.open(Buffer.concat([sealed, Buffer.alloc(1)]))), /forged or damaged/)
   t.equal(text(b.open(sealed)), 'one two', 'the unchanged datagram is still accepted')

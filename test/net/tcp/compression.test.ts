@@ -133,7 +133,7 @@ t.test('frame and chunk size limits apply to the decompressed data', async (t) =
   t.equal(decoderOf(100_001).decoder.push(wireOf(queueOf(frame))), undefined)
   t.match(decoderOf(100_000).decoder.push(wireOf(queueOf(frame))), { code: 'size', reason: /^frame of more/ })
   const short = { header: bulkBit + moreChunksBit + compressedBit + 8_192, parts: [payloadOf(60_000, 8_192)] }
-  t.match(decoderOf().decoder.push(Buffer.concat(encodeChunks([short]))), { reason: /neither whole nor the last/ })
+  t.match(decoderOf().decoder.push(Buffer.concat(encodeChunks([short]))), { reason: /partial chunk/ })
 })
 
 t.test('acknowledgments can arrive between the chunks of a frame', async (t) => {

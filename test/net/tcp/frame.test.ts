@@ -122,9 +122,9 @@ t.test('invalid lengths are rejected before the payload arrives', async (t) => {
     [maxChunkBytes + 1, /chunk of 65537 bytes/],
     [0x3fff_ffff, /chunk of/],
     [0xffff_ffff, /chunk of/],
-    [moreChunksBit + 5, /neither whole nor the last/],
-    [moreChunksBit + maxChunkBytes, /neither whole nor the last/],
-    [bulkBit + moreChunksBit + 5, /neither whole nor the last/],
+    [moreChunksBit + 5, /partial chunk/],
+    [moreChunksBit + maxChunkBytes, /partial chunk/],
+    [bulkBit + moreChunksBit + 5, /partial chunk/],
     [bulkBit, /empty chunk/],
   ]
   for (const [value, reason] of refusals) {
