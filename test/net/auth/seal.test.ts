@@ -49,7 +49,7 @@ t.test('a changed, missing or added byte is detected', async (t) => {
     t.match(text(b.open(changed)), /^! (not )?encrypted/, `byte ${i}`)
     t.match(text(b.open(sealed.subarray(0, i))), /^! (not )?encrypted/, `${i} bytes`)
   }
-  t.match(text(b.open(Buffer.concat([sealed, Buffer.alloc(1)]))), /forged or damaged/)
+  t.match(text(b.open(Buffer.concat([sealed, Buffer.alloc(1)]))), /forged or corrupted/)
   t.equal(text(b.open(sealed)), 'one two', 'the unchanged datagram is still accepted')
 })
 
