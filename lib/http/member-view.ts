@@ -77,6 +77,11 @@ export class MemberView {
     return this.#port.isComplete
   }
 
+  /** Whether a live member's release is too old to share a cluster with. */
+  get hasTooOldMember(): boolean {
+    return this.#port.state.view.hasTooOldMember
+  }
+
   /** The reason why this peer isn't ready, if that is because its seeds reject it. Otherwise undefined. */
   get notReadyReason(): string | undefined {
     return this.#port.state.seedRejections.notReadyReason

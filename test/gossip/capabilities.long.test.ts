@@ -17,7 +17,7 @@ const tooOld = await load(releases.find(({ version }) => version === '1.6.0')!.c
 async function start(t: Test, release: typeof present, seed?: { name: string }, network?: string) {
   const warnings: string[] = []
   const logger = { warn: (line: string) => void warnings.push(line), info() {} }
-  const peer = new release.Telepathine(0, seed ? [seed.name] : [], { logger, network })
+  const peer = new release.Telepathine(0, seed ? [seed.name] : [], { logger, network, http: true })
   const rejections: present.Rejection[] = []
   peer.on('peer:rejected', (rejection) => rejections.push(rejection))
   t.teardown(() => peer.stop())
@@ -51,6 +51,8 @@ t.test('a peer that joins through the previous release stays incomplete until an
   const { peer, reports } = await start(t, present, seed)
   await peer.joined()
   t.strictSame([peer.isComplete, reports().length], [false, 1])
+  const response = await fetch(`http://${peer.name}/readyz`)
+  t.match([response.status, await response.text()], [503, /1\.6\.0 or earlier; upgrade all peers to 1\.9\.0/])
   await old.peer.stop()
   await until(() => peer.isComplete)
   t.equal(peer.map('m').get('kept'), 1)

@@ -36,8 +36,6 @@ export interface PendingPull {
   /** The logs that are reserved for this pull, each with its position at the time of the request. */
   readonly logs: Map<Member, LogPosition>
   readonly bufferedBytes: number
-  /** Whether the request was queued behind other data on the connection. */
-  readonly wasQueued: boolean
   /** Whether the pull has timed out, so that its logs can be requested from other peers. */
   isLate: boolean
   /** When the pull times out. Once `isLate` is set, this is when the pull is abandoned. */

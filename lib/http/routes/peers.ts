@@ -52,6 +52,10 @@ export function peerRoutes({ members, isDraining, mayRead }: PeerRouteDeps): Rou
           throw new HTTPError(503, 'ERR_DENIED', reason, retry)
         }
         if (members.isComplete) return exchange.json(200, { status: 'ok' })
+        if (members.hasTooOldMember) {
+          const reason = 'a member runs release 1.6.0 or earlier; upgrade all peers to 1.9.0 first'
+          throw new HTTPError(503, 'ERR_DENIED', reason, retry)
+        }
         const state = members.hasJoined ? 'has only part of the state of' : 'is still joining'
         throw new HTTPError(503, 'ERR_OVERLOAD', `this peer ${state} its cluster`, retry)
       },
