@@ -406,24 +406,20 @@ seeded('a reconnecting peer gets missed events before they expire, even if its u
   t.equal(heard, 150)
 })
 
-for (const write of ['say', 'set'] as const) {
-  t.test(`a pull that waits a long time behind an upload still delivers what ${write}() wrote`, async (t) => {
-    const sim = await formed(t, { peers: 2, latencyMs: [10, 11] })
-    const [writer, reader] = sim.peers as [Telepathine, Telepathine]
-    let received = 0
-    reader.hear('*', () => received++)
-    reader.know('*', () => received++)
-    sim.partition([1])
-    for (const i of range(50)) writer[write](`k${i}`, text(6_000), write === 'say' ? 120_000 : undefined)
-    await sim.run(8_000)
-    sim.heal()
-    sim.network.throttle(1, { sendBytesPerSecond: 10_000 })
-    reader.once('peer:start', () => range(300).forEach((i) => reader.set(`k${i}`, text(10_000))))
-    await sim.run(55_000)
-    // Keys are pulled one window at a time, so only the first have arrived.
-    t.ok(received >= (write === 'say' ? 50 : 1), `${received} of 50`)
-  })
-}
+t.test('a request for a push still delivers the events if it waits a long time behind an upload', async (t) => {
+  const sim = await formed(t, { peers: 2, latencyMs: [10, 11] })
+  const [writer, reader] = sim.peers as [Telepathine, Telepathine]
+  let heard = 0
+  reader.hear('*', () => heard++)
+  sim.partition([1])
+  for (const i of range(50)) writer.say(`k${i}`, text(6_000), 120_000)
+  await sim.run(8_000)
+  sim.heal()
+  sim.network.throttle(1, { sendBytesPerSecond: 10_000 })
+  reader.once('peer:start', () => range(300).forEach((i) => reader.set(`k${i}`, text(10_000))))
+  await sim.run(55_000)
+  t.equal(heard, 50)
+})
 
 long('a reconnecting peer that is missing keys but no events pulls them, even if its uplink is busy', async (t) => {
   const { sim, reader } = await returnWithUpload(t, 'set')

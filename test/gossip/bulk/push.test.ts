@@ -1,5 +1,10 @@
 import t from 'tap'
+import type { BulkDeps } from '../../../lib/gossip/bulk/batches.js'
+import { Transfers } from '../../../lib/gossip/bulk/transfers.js'
+import { pushRequestWindow } from '../../../lib/gossip/wire/pull.js'
+import { Writer } from '../../../lib/gossip/wire/bytes.js'
 import { Cluster } from '../fixtures/cluster.js'
+import { Home, nameOf } from '../fixtures/members.js'
 
 const logBytes = 50_000
 
@@ -38,4 +43,20 @@ t.test('a joining peer pushes its log again if the first push may have been lost
   connections.linkDown(name, 'closed', now)
   t.ok(isPushed(), 'the connection closed')
   t.ok(isPushed(2), 'the partner restarted')
+})
+
+t.test('a request for a push applies to later repairs for 20 s, or until an ordinary pull', async (t) => {
+  const { memberList } = new Home()
+  const reader = { name: nameOf(1), incarnation: 1 }
+  memberList.getOrAdd(reader.name, 1, 0, undefined, 0)
+  const outbox = { startMessage: () => new Writer(), stream() {} }
+  const transfers = new Transfers({ memberList, outbox, writer: new Writer() } as unknown as BulkDeps)
+  const pull = (bytes: number): void => transfers.serve(reader, { token: 1, bytes, bufferedBytes: 0, logs: [] }, 0)
+  const scopeAt = (now: number, recipient = reader) => transfers.choosePush(recipient, [], true, now)
+  t.equal(scopeAt(0), undefined)
+  pull(pushRequestWindow)
+  t.strictSame([scopeAt(19_999), scopeAt(20_000)], ['all', undefined])
+  t.equal(scopeAt(0, { ...reader, incarnation: 2 }), undefined, 'not after a restart')
+  pull(16_384)
+  t.equal(scopeAt(0), undefined)
 })

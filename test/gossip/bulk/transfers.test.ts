@@ -56,10 +56,6 @@ t.test('the size of a pull response is capped, however many bytes are requested'
   t.ok(bytes >= maxWindowBytes - 4_096 && bytes < maxWindowBytes + 1.1e6, `${bytes} bytes`)
 })
 
-t.test('a window of 0, which 1.9.0 sends, requests an unlimited response', async (t) => {
-  t.ok(source([1e6, 1e6, 1e6]).pull({ bytes: 0 }).bytes > 3e6)
-})
-
 t.test('ignores a pull sent by datagram, and rejects a pull that lists too many logs', async (t) => {
   const { gossip, pull } = source([10_000])
   t.equal(pull({ via: 'datagram' }).parts.length, 0)
