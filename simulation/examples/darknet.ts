@@ -30,7 +30,8 @@ wrong.on('peer:rejected', ({ reason }) => console.log(`wrong key: ${reason}`))
 a.set('secret', 'the treasure is under the third stone')
 none.set('bait', 'let me in')
 
-await until(() => b.getRemote(a.name, 'secret') !== undefined && wrong.rejections > 0 && none.rejections > 0)
+await until(() => b.getRemote(a.name, 'secret') !== undefined && a.livePeers().length > 0)
+await until(() => wrong.rejections > 0 && none.rejections > 0)
 for (const [who, peer] of [
   ['b', b],
   ['wrong key', wrong],
