@@ -45,7 +45,7 @@ t.test('a joining peer pushes its log again if the first push may have been lost
   t.ok(isPushed(2), 'the partner restarted')
 })
 
-t.test('a request for a push applies to later repairs for 20 s, or until an ordinary pull', async (t) => {
+t.test('a request for a push applies to later repairs for 5 s, or until an ordinary pull', async (t) => {
   const { memberList } = new Home()
   const reader = { name: nameOf(1), incarnation: 1 }
   memberList.getOrAdd(reader.name, 1, 0, undefined, 0)
@@ -55,7 +55,7 @@ t.test('a request for a push applies to later repairs for 20 s, or until an ordi
   const scopeAt = (now: number, recipient = reader) => transfers.choosePush(recipient, [], true, now)
   t.equal(scopeAt(0), undefined)
   pull(pushRequestWindow)
-  t.strictSame([scopeAt(19_999), scopeAt(20_000)], ['all', undefined])
+  t.strictSame([scopeAt(4_999), scopeAt(5_000)], ['all', undefined])
   t.equal(scopeAt(0, { ...reader, incarnation: 2 }), undefined, 'not after a restart')
   pull(16_384)
   t.equal(scopeAt(0), undefined)
