@@ -24,6 +24,13 @@ interface Share {
   readonly ever: Range
   /** The writer IDs (the keys of counter shares) that this process has used for increments. */
   readonly ids: Set<string>
+  /** How far `held` was from `sum` before the latest increment. */
+  lag: Range
+  /**
+   * How far the increments under earlier writer IDs can be from their sum. Each ID has its own share, so a later
+   * increment can reach a peer before them.
+   */
+  earlierLag: Range
 }
 
 /** Checks that the counter equals the sum of all processes' increments, under their own or inherited writer IDs. */
@@ -41,7 +48,7 @@ export class CounterModel implements SubModel {
 
   onFact(fact: Fact, process: ProcessState): void {
     if (isWriterIdEvent(fact)) this.#writerIds.record(fact, process.label)
-    if (fact.is === 'id:used') this.#shares.get(process)?.ids.add(fact.id)
+    if (fact.is === 'id:used') this.#onIdUsed(process, fact.id)
     // Stop tracking a killed process's writer IDs, because a real process can die before it reports that it released
     // one.
     if (fact.is === 'killed' && !this.#truth.hasExactTiming) this.#writerIds.forget(process.label)
@@ -51,9 +58,12 @@ export class CounterModel implements SubModel {
         held: exactly(0),
         ever: exactly(0),
         ids: new Set<string>(),
+        lag: exactly(0),
+        earlierLag: exactly(0),
       }))
+      share.lag = { low: share.held.low - share.sum, high: share.held.high - share.sum }
       share.sum += fact.amount
-      for (const range of [share.held, share.ever]) widen(range, exactly(share.sum))
+      includeSum(share)
     }
     if (!this.#truth.world.features.includes('counters')) return
     if (fact.is === 'joined' && this.#shares.size > 0) {
@@ -64,13 +74,24 @@ export class CounterModel implements SubModel {
       this.#checkTotal('afterStop', process, fact.view)
   }
 
+  #onIdUsed(process: ProcessState, id: string): void {
+    const share = this.#shares.get(process)
+    if (share === undefined || share.ids.has(id)) return
+    share.ids.add(id)
+    share.earlierLag = share.lag
+    includeSum(share)
+  }
+
   onSettled(allViews: ReadonlyMap<ProcessState, PeerSnapshot>): void {
     const { holders, world } = this.#truth
     if (!world.features.includes('counters')) return
     if (holders.mayHaveLostSharedData && this.#shares.size > 0) this.#check.excuse('sharedSurvives')
-    for (const [process, { sum, held, ever, ids }] of this.#shares) {
-      if (holders.mustRetainEntriesOf(process) || this.#haveRunningHolders(ids)) Object.assign(held, exactly(sum))
-      else if (holders.mayHaveLostSharedData) widen(held, ever)
+    for (const [process, share] of this.#shares) {
+      const { sum, held, ever, ids } = share
+      if (holders.mustRetainEntriesOf(process) || this.#haveRunningHolders(ids)) {
+        Object.assign(held, exactly(sum))
+        share.earlierLag = exactly(0)
+      } else if (holders.mayHaveLostSharedData) widen(held, ever)
     }
     const views = [...allViews]
     for (const [process, view] of views) {
@@ -102,6 +123,11 @@ export class CounterModel implements SubModel {
     const isRight = counter >= sum.low - roundingTolerance && counter <= sum.high + roundingTolerance
     this.#check(rule, isRight, () => `${process.label} counts ${counter} instead of ${sum.low} to ${sum.high}`)
   }
+}
+
+/** Adds the share's current sum to the values that other peers can have for it. */
+function includeSum({ sum, held, ever, earlierLag }: Share): void {
+  for (const range of [held, ever]) widen(range, { low: sum + earlierLag.low, high: sum + earlierLag.high })
 }
 
 function exactly(value: number): Range {
