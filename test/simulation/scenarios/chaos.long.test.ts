@@ -26,6 +26,7 @@ const runs: readonly (readonly [Scenario, number, number?])[] = [
   [chaos, 201167],
   [chaos, 1798248996],
   [chaos, 500283, 3],
+  [chaos, 1799170575],
 ]
 
 for (const [scenario, seed, peers] of runs) {
