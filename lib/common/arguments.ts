@@ -28,12 +28,21 @@ export function describeValue(value: unknown): string {
     case 'string':
       return JSON.stringify(redactAndTruncate(value))
     case 'object':
-      return value === null ? 'null' : Array.isArray(value) ? 'an array' : 'an object'
+      return value === null ? 'null' : describeObject(value)
     case 'function':
       return 'a function'
+    case 'bigint':
+      return `${value}n`
     default:
       return String(value)
   }
+}
+
+/** Names a built-in's class, because a date or a missing `await` is otherwise hard to spot. */
+function describeObject(value: object): string {
+  if (Array.isArray(value)) return 'an array'
+  const type = Object.prototype.toString.call(value).slice('[object '.length, -1)
+  return type === 'Object' ? 'an object' : `an instance of ${type}`
 }
 
 /**

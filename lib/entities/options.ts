@@ -75,7 +75,7 @@ export function parseEntityCallOptions(userOptions: EntityCallOptions | undefine
   const { timeout = defaultCallTimeoutMs, signal, detached = false } = callOptions.read(userOptions)
   return {
     timeoutMs: checkDuration('timeout', timeout, 'ERR_OPTION') || Infinity,
-    signal: checkSignal(signal),
+    signal: signal === undefined ? undefined : checkSignal('signal', signal),
     detached: checkFlag('detached', detached),
   }
 }
@@ -84,7 +84,7 @@ export function parseListenOptions(userOptions: ListenOptions): ListenOptions {
   const { signal, onMissed } = listenOptions.read(userOptions)
   if (onMissed !== undefined && typeof onMissed !== 'function')
     throw invalidArgument('onMissed', onMissed, 'a function')
-  return { signal: checkSignal(signal), onMissed }
+  return { signal: signal === undefined ? undefined : checkSignal('signal', signal), onMissed }
 }
 
 export function parseKeysOptions(userOptions: EntityKeysOptions): { readonly after: string; readonly limit: number } {
