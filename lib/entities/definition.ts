@@ -1,6 +1,6 @@
 import { describeValue, invalidArgument } from '../common/arguments.js'
 import { TelepathineError } from '../common/errors.js'
-import { checkInteger, OptionReader } from '../common/options.js'
+import { checkFunction, integerFrom, isOptionsObject, OptionReader } from '../common/options.js'
 import { checkDuration } from '../common/time/times.js'
 import type { CloseReason, Entity, EntityDefinition, EntityType } from './types.js'
 
@@ -19,18 +19,20 @@ export interface ResolvedDefinition {
   readonly methods: ReadonlyMap<string, EntityFunction>
 }
 
-const definitionReader = new OptionReader<EntityDefinition<unknown, object>>([
-  'state',
-  'version',
-  'migrate',
-  'idleMS',
-  'open',
-  'close',
-  'methods',
-])
+const definitionReader = new OptionReader<Omit<ResolvedDefinition, 'name' | 'idleMs'> & { readonly idleMS: number }>({
+  state: checkEntityFunction,
+  version: integerFrom(1, 2 ** 31),
+  migrate: checkEntityFunction,
+  idleMS: checkDuration,
+  open: checkEntityFunction,
+  close: checkEntityFunction,
+  methods: checkMethods,
+})
 
 /** Method names that aren't allowed, because `await` and `JSON.stringify` would call them on a stub. */
 const reservedNames = new Set(['then', 'toJSON'])
+
+const methodsRule = 'a plain object with at least one function'
 
 const definitions = new WeakMap<object, ResolvedDefinition>()
 
@@ -50,11 +52,9 @@ export function defineEntity<State = undefined, Methods = object, Event = unknow
     throw invalidArgument('name', name, '1 to 100 letters, digits, -, _, . or :', 'ERR_KEY')
   }
   const { state, version = 1, migrate, idleMS = 60_000, open, close, methods } = definitionReader.read(definition)
-  for (const [what, value] of Object.entries({ state, migrate, open, close })) {
-    if (value !== undefined) checkFunction(what, value)
-  }
-  if (checkInteger('version', version, 1, 2 ** 31) > 1 && migrate === undefined) {
-    throw invalidArgument('migrate', migrate, `a function that converts earlier states to version ${version}`)
+  if (methods === undefined) throw invalidArgument('option methods', methods, methodsRule)
+  if (version > 1 && migrate === undefined) {
+    throw invalidArgument('option migrate', migrate, `a function that converts earlier states to version ${version}`)
   }
   const type = Object.freeze({ name })
   definitions.set(type, {
@@ -62,10 +62,10 @@ export function defineEntity<State = undefined, Methods = object, Event = unknow
     state: state ?? (() => undefined),
     version,
     migrate,
-    idleMs: checkDuration('idleMS', idleMS, 'ERR_OPTION'),
+    idleMs: idleMS,
     open,
     close,
-    methods: checkMethods(methods),
+    methods,
   })
   return type
 }
@@ -77,9 +77,9 @@ export function getDefinition(type: unknown): ResolvedDefinition {
   return definition
 }
 
-function checkMethods(methods: unknown): Map<string, EntityFunction> {
-  const entries = typeof methods === 'object' && methods !== null ? Object.entries(methods) : []
-  if (entries.length === 0) throw invalidArgument('methods', methods, 'a plain object with at least one function')
+function checkMethods(option: string, methods: unknown): Map<string, EntityFunction> {
+  const entries = isOptionsObject(methods) ? Object.entries(methods) : []
+  if (entries.length === 0) throw invalidArgument(option, methods, methodsRule)
   return new Map(
     entries.map(([name, method]) => {
       if (reservedNames.has(name)) {
@@ -88,13 +88,13 @@ function checkMethods(methods: unknown): Map<string, EntityFunction> {
           `a method must not be named then or toJSON, got ${describeValue(name)}`,
         )
       }
-      return [name, checkFunction(`methods.${name}`, method).bind(methods)]
+      return [name, checkEntityFunction<EntityFunction>(`${option}.${name}`, method).bind(methods)]
     }),
   )
 }
 
-function checkFunction(name: string, value: unknown): EntityFunction {
-  if (typeof value !== 'function') throw invalidArgument(name, value, 'a function')
-  if (!Object.prototype.toString.call(value).includes('Generator')) return value as EntityFunction
+function checkEntityFunction<Callback>(name: string, value: unknown): Callback {
+  const callback = checkFunction<Callback>(name, value)
+  if (!Object.prototype.toString.call(callback).includes('Generator')) return callback
   throw new TelepathineError('ERR_OPTION', `${name} must be a function, got a generator: use emit() and listen()`)
 }

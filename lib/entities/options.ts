@@ -1,9 +1,14 @@
 /** Validates entity options and fills in the defaults. The functions throw a `TelepathineError` for invalid values. */
 import { invalidArgument } from '../common/arguments.js'
-import { warnIgnoredOption } from '../common/ignored-option.js'
-import { checkFlag, checkInteger, checkSignal, OptionReader } from '../common/options.js'
-import { checkDuration } from '../common/time/times.js'
-import { defaultCallTimeoutMs } from '../work/options.js'
+import {
+  checkFlag,
+  checkFunction,
+  checkSignal,
+  ineffectiveOption,
+  integerFrom,
+  OptionReader,
+} from '../common/options.js'
+import { checkTimeout, defaultCallTimeoutMs } from '../work/options.js'
 import type { EntitiesOptions, EntityCallOptions, EntityKeysOptions, ListenOptions } from './types.js'
 
 const maxKeyBytes = 512
@@ -14,51 +19,43 @@ export const maxPageKeys = 1_000
  */
 const maxStateBytes = 760 << 10
 
-const entitiesOptions = new OptionReader<EntitiesOptions>([
-  'host',
-  'leaseMS',
-  'waitForLease',
-  'maxOpen',
-  'maxWaiting',
-  'maxStateBytes',
-  'maxMemoryBytes',
-])
-const callOptions = new OptionReader<EntityCallOptions>(['timeout', 'signal', 'detached'])
-const keysOptions = new OptionReader<EntityKeysOptions>(['limit', 'from'])
-const listenOptions = new OptionReader<ListenOptions>(['signal', 'onMissed'])
+const entitiesOptions = new OptionReader<EntitiesOptions>({
+  host: checkFlag,
+  leaseMS: integerFrom(500, 600_000),
+  waitForLease: checkFlag,
+  maxOpen: integerFrom(1, 10_000_000),
+  maxWaiting: integerFrom(0, 1_000_000),
+  maxStateBytes: integerFrom(1, maxStateBytes),
+  maxMemoryBytes: integerFrom(1),
+})
+const callOptions = new OptionReader<EntityCallOptions>({
+  timeout: checkTimeout,
+  signal: checkSignal,
+  detached: checkFlag,
+})
+const keysOptions = new OptionReader<EntityKeysOptions>({ limit: integerFrom(1, maxPageKeys), from: decodeCursor })
+const listenOptions = new OptionReader<ListenOptions>({ signal: checkSignal, onMissed: checkFunction })
 
 export type EntitiesSettings = ReturnType<typeof parseEntitiesOptions>
 
-export function parseEntitiesOptions(userOptions: EntitiesOptions) {
-  const options = entitiesOptions.read(userOptions)
+export function parseEntitiesOptions(options: EntitiesOptions, hasQueue: boolean) {
+  const { host = true, leaseMS, waitForLease = false, ...limits } = entitiesOptions.read(options)
+  // A lease option shows that the state was meant to be stored. Peers that only call entities need no queue, and can
+  // share their options with the hosts.
+  if (host && !hasQueue && (leaseMS !== undefined || waitForLease)) {
+    const option = leaseMS === undefined ? 'waitForLease' : 'leaseMS'
+    throw ineffectiveOption(option, 'without a queue', 'pass a queue to the Dispatcher, or remove it')
+  }
   return {
-    isHost: checkFlag('host', options.host ?? true),
-    leaseMs: checkInteger('leaseMS', options.leaseMS ?? 5_000, 500, 600_000),
-    waitsForLease: checkFlag('waitForLease', options.waitForLease ?? false),
-    maxOpen: checkInteger('maxOpen', options.maxOpen ?? 250_000, 1, 10_000_000),
-    maxWaiting: checkInteger('maxWaiting', options.maxWaiting ?? 10_000, 0, 1_000_000),
-    maxStateBytes: checkInteger('maxStateBytes', options.maxStateBytes ?? 512 << 10, 1, maxStateBytes),
-    maxMemoryBytes: checkInteger('maxMemoryBytes', options.maxMemoryBytes ?? 256 << 20, 1, Number.MAX_SAFE_INTEGER),
+    isHost: host,
+    leaseMs: leaseMS ?? 5_000,
+    waitsForLease: waitForLease,
+    maxOpen: 250_000,
+    maxWaiting: 10_000,
+    maxStateBytes: 512 << 10,
+    maxMemoryBytes: 256 << 20,
+    ...limits,
   }
-}
-
-/** Warns about options that have no effect, because they apply only to hosts, only with a queue or only without one. */
-export function warnAboutIgnoredOptions(userOptions: EntitiesOptions, hasQueue: boolean): void {
-  const { host, ...options } = entitiesOptions.read(userOptions)
-  if (host === false) {
-    for (const [option, value] of Object.entries(options)) {
-      if (value !== undefined) warnIgnoredOption(option, 'with host: false')
-    }
-    return
-  }
-  if (hasQueue) {
-    if (options.maxMemoryBytes !== undefined)
-      warnIgnoredOption('maxMemoryBytes', 'with a queue, which stores the state')
-    return
-  }
-  const remedy = 'pass a queue to the Dispatcher, or remove it'
-  if (options.leaseMS !== undefined) warnIgnoredOption('leaseMS', 'without a queue', remedy)
-  if (options.waitForLease === true) warnIgnoredOption('waitForLease', 'without a queue', remedy)
 }
 
 export interface CallLimits {
@@ -73,27 +70,24 @@ const defaultLimits: CallLimits = { timeoutMs: defaultCallTimeoutMs, signal: und
 export function parseEntityCallOptions(userOptions: EntityCallOptions | undefined): CallLimits {
   if (userOptions === undefined) return defaultLimits
   const { timeout = defaultCallTimeoutMs, signal, detached = false } = callOptions.read(userOptions)
-  return {
-    timeoutMs: checkDuration('timeout', timeout, 'ERR_OPTION') || Infinity,
-    signal: signal === undefined ? undefined : checkSignal('signal', signal),
-    detached: checkFlag('detached', detached),
-  }
+  return { timeoutMs: timeout, signal, detached }
 }
 
-export function parseListenOptions(userOptions: ListenOptions): ListenOptions {
-  const { signal, onMissed } = listenOptions.read(userOptions)
-  if (onMissed !== undefined && typeof onMissed !== 'function')
-    throw invalidArgument('onMissed', onMissed, 'a function')
-  return { signal: signal === undefined ? undefined : checkSignal('signal', signal), onMissed }
+export function parseListenOptions(options: ListenOptions): ListenOptions {
+  return listenOptions.read(options)
 }
 
-export function parseKeysOptions(userOptions: EntityKeysOptions): { readonly after: string; readonly limit: number } {
-  const { limit = 100, from } = keysOptions.read(userOptions)
-  const after = typeof from === 'string' ? Buffer.from(from, 'base64url').toString() : ''
-  const isPage =
-    after !== '' && Buffer.byteLength(after) <= maxKeyBytes && Buffer.from(after).toString('base64url') === from
-  if (from !== undefined && !isPage) throw invalidArgument('from', from, 'the next cursor from a previous page of keys')
-  return { after, limit: checkInteger('limit', limit, 1, maxPageKeys) }
+export function parseKeysOptions(options: EntityKeysOptions): { readonly after: string; readonly limit: number } {
+  const { limit = 100, from = '' } = keysOptions.read(options)
+  return { after: from, limit }
+}
+
+/** Returns the key that a pagination cursor encodes. */
+function decodeCursor(name: string, cursor: unknown): string {
+  const key = typeof cursor === 'string' ? Buffer.from(cursor, 'base64url').toString() : ''
+  if (key !== '' && Buffer.byteLength(key) <= maxKeyBytes && Buffer.from(key).toString('base64url') === cursor)
+    return key
+  throw invalidArgument(name, cursor, 'the next cursor from a previous page of keys')
 }
 
 export function checkKey(key: unknown): string {

@@ -17,7 +17,7 @@ type Callback<T> = (error: unknown, result?: T) => void
 /** The base class that express-session exports. */
 type BaseStore = new () => { createSession(request: unknown, data: WebSession): WebSession }
 
-const sessionOptions = new OptionReader<SessionStoreOptions>(['lifetimeMS'])
+const sessionOptions = new OptionReader<SessionStoreOptions>({ lifetimeMS: checkLifetime })
 
 /**
  * Creates an express-session store. Sessions are stored as JSON strings, keyed by session ID. A request that is in
@@ -40,7 +40,6 @@ export function sessionStore<Base>(
   }
   const texts = checkStore<string>('sessionStore', store)
   const { lifetimeMS = 86_400_000 } = sessionOptions.read(options)
-  if (checkDuration('lifetimeMS', lifetimeMS, 'ERR_OPTION') === 0) throw invalidArgument('lifetimeMS', 0, 'above 0')
   const sessions = new SessionTable(texts, lifetimeMS)
 
   class TelepathineSessionStore extends (session.Store as unknown as BaseStore) {
@@ -88,6 +87,11 @@ export function sessionStore<Base>(
     }
   }
   return new TelepathineSessionStore() as Base
+}
+
+function checkLifetime(name: string, value: unknown): number {
+  if (value === 0) throw invalidArgument(name, value, 'above 0')
+  return checkDuration(name, value)
 }
 
 /**

@@ -1,5 +1,5 @@
 import { invalidArgument } from '../../common/arguments.js'
-import { checkFlag, checkNumber, OptionReader, type WithDefaults } from '../../common/options.js'
+import { checkFlag, checkNumber, numberFrom, OptionReader, type WithDefaults } from '../../common/options.js'
 
 /** The faults to inject into an in-memory queue. See {@link MemoryQueue.setFaults}. */
 export interface QueueFaults {
@@ -19,7 +19,11 @@ export type Faults = Readonly<WithDefaults<QueueFaults>>
 export const noFaults: Faults = { failures: 0, latencyMs: [0, 0], isAway: false }
 
 const maxLatencyMs = 3_600_000
-const faultOptions = new OptionReader<QueueFaults>(['failures', 'latencyMs', 'isAway'])
+const faultOptions = new OptionReader<QueueFaults>({
+  failures: numberFrom(0, 1),
+  latencyMs: checkLatency,
+  isAway: checkFlag,
+})
 
 /**
  * Validates the fault options, and fills in the defaults.
@@ -27,13 +31,11 @@ const faultOptions = new OptionReader<QueueFaults>(['failures', 'latencyMs', 'is
  * @throws TelepathineError `ERR_OPTION` if an option is invalid
  */
 export function checkFaults(given: QueueFaults): Faults {
-  const { failures = 0, latencyMs = noFaults.latencyMs, isAway = false } = faultOptions.read(given)
-  if (!Array.isArray(latencyMs) || latencyMs.length !== 2)
-    throw invalidArgument('latencyMs', latencyMs, '[shortest, longest]')
-  const shortest = checkNumber('latencyMs[0]', latencyMs[0], 0, maxLatencyMs)
-  return {
-    failures: checkNumber('failures', failures, 0, 1),
-    latencyMs: [shortest, checkNumber('latencyMs[1]', latencyMs[1], shortest, maxLatencyMs)],
-    isAway: checkFlag('isAway', isAway),
-  }
+  return { ...noFaults, ...faultOptions.read(given) }
+}
+
+function checkLatency(name: string, range: unknown): readonly [number, number] {
+  if (!Array.isArray(range) || range.length !== 2) throw invalidArgument(name, range, '[shortest, longest]')
+  const shortest = checkNumber(`${name}[0]`, range[0], 0, maxLatencyMs)
+  return [shortest, checkNumber(`${name}[1]`, range[1], shortest, maxLatencyMs)]
 }

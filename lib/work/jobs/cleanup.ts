@@ -1,7 +1,7 @@
 /** Discards the dead letters for a job name in bulk. */
 import type { DeadLetter, Engine, EngineLists } from '../../queue/engine.js'
 import { rethrowAsMaybeExecuted } from '../../queue/failures.js'
-import { parseDiscardOptions, encodeName } from '../options.js'
+import { parseDiscardOptions, checkName } from '../options.js'
 import type { Discarded, DiscardOptions } from '../types.js'
 import type { Cancellations } from './cancellations.js'
 import { decodeJob } from './job.js'
@@ -28,7 +28,7 @@ export class DeadLetterCleanup {
   }
 
   async discardAll(name: string, options: DiscardOptions): Promise<Discarded> {
-    encodeName('name', name, 'ERR_KEY')
+    checkName('name', name, 'ERR_KEY')
     const { before, isDryRun } = parseDiscardOptions(options, this.#clock.wall())
     // A job from a newer release has no readable timestamp, so it never matches a `before` filter.
     const isMatch = ({ bytes }: StoredDeadLetter): boolean =>
