@@ -63,6 +63,33 @@ export function redactAndTruncate(text: string, maxLength = 100): string {
 /** A longer value is cut to this many characters before it is redacted, which limits the time spent on it. */
 const maxRedactLength = 16_384
 
+/**
+ * Rejects options, a time limit or a callback passed to a method that has no parameter for them. Anything else is
+ * allowed, so that the method can itself be a callback, which `Array.prototype.map` calls with two extra arguments.
+ *
+ * @param count the number of parameters that the method has
+ * @throws TelepathineError `ERR_OPTION`
+ */
+export function rejectExtraArgument(method: string, given: ArrayLike<unknown>, count: number): void {
+  if (given.length !== count + 1) return
+  const extra = given[count]
+  if (typeof extra !== 'number' && typeof extra !== 'function' && extra?.constructor !== Object) return
+  const got = `${describeValue(extra)} as argument ${count + 1}`
+  throw new TelepathineError('ERR_OPTION', `${method}() has no options, time limit or callback, got ${got}: remove it`)
+}
+
+/**
+ * Validates the key or name in a lookup. A missing one is allowed and finds nothing, but a number or object could never
+ * match a stored string.
+ *
+ * @throws TelepathineError `ERR_KEY`
+ */
+export function checkLookupKey(name: string, key: string): string {
+  if (typeof key === 'string') return key
+  if (key === undefined || key === null) return ''
+  throw invalidArgument(name, key, 'a string', 'ERR_KEY')
+}
+
 /** Whether a value is a promise, or anything else with `then`. */
 export function isThenable(value: unknown): value is PromiseLike<unknown> {
   return typeof value === 'object' && value !== null && 'then' in value && typeof value.then === 'function'

@@ -73,6 +73,19 @@ export class Certificates {
   }
 
   /**
+   * Like {@link Certificates.replace}, but also throws if peers with the same CAs would reject the new certificate.
+   *
+   * @internal
+   */
+  renew(options: CertificateOptions, wall: number): void {
+    const next = new Certificates(options, this.#address)
+    // A certificate that has just been issued might not be valid yet if the CA's clock is ahead.
+    const reason = next.invalidReason(wall + maxClockSkewMs) && next.invalidReason(wall)
+    if (reason !== undefined) throw new Error(reason)
+    this.replace(options)
+  }
+
+  /**
    * Explains why peers with the same CAs would reject the certificate at the given Unix time, or returns undefined if
    * no reason is known.
    *
@@ -107,6 +120,8 @@ export class Certificates {
     return this.#key
   }
 }
+
+const maxClockSkewMs = 300_000
 
 function hostMismatchMessage(certificate: X509Certificate, address: string): string {
   return `cert is valid for ${certificate.subjectAltName ?? 'no host'}, not for ${address}`
