@@ -50,6 +50,19 @@ export const dependenciesPlugin: Plugin = {
     if (kind === 'required') return `export { ${name} as default } from '#packages'`
     return { code: `module.exports = process.getBuiltinModule('node:${name}')`, moduleType: 'js' }
   },
+  transform(code, id) {
+    return id.endsWith(join('msgpackr', 'unpack.js')) ? keepByteOrderMarks(code) : null
+  },
+}
+
+/**
+ * Fixes the inlined MessagePack decoder, which would strip a leading U+FEFF from strings longer than 64 bytes, because
+ * `TextDecoder` treats it as a byte order mark.
+ */
+function keepByteOrderMarks(decoderSource: string): string {
+  const fixed = decoderSource.replace('new TextDecoder()', `new TextDecoder('utf-8', { ignoreBOM: true })`)
+  if (fixed === decoderSource) throw new Error('msgpackr has changed: check how it decodes a leading U+FEFF')
+  return fixed
 }
 
 /**

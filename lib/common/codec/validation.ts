@@ -16,25 +16,9 @@ export const extensionTypes = {
   date: 0xff,
 }
 
-/** The location of a string that starts with U+FEFF: the offsets of its header, its content and its end. */
-export interface BomString {
-  readonly head: number
-  readonly start: number
-  readonly end: number
-}
-
-/** The decoder strips a leading U+FEFF from strings longer than this, because it takes it for a byte order mark. */
-const maxBomSafeBytes = 64
-let bomStrings: BomString[] | undefined
-const noBomStrings: readonly BomString[] = []
-
-/**
- * Checks that `bytes` is exactly one well-formed MessagePack value within the limits, and returns undefined if it
- * isn't. Otherwise, returns the locations of any strings from which the decoder would strip a leading U+FEFF.
- */
-export function validateMessagePack(bytes: Uint8Array): readonly BomString[] | undefined {
-  bomStrings = undefined
-  return skipValue(bytes, 0, 0) === bytes.length ? (bomStrings ?? noBomStrings) : undefined
+/** Whether `bytes` is exactly one well-formed MessagePack value within the limits. */
+export function isValidMessagePack(bytes: Uint8Array): boolean {
+  return skipValue(bytes, 0, 0) === bytes.length
 }
 
 /**
@@ -62,17 +46,14 @@ function skipValue(bytes: Uint8Array, at: number, depth: number): number {
     case 0xc2:
     case 0xc3:
       return at + 1
-    case 0xd9:
-      return skipString(bytes, at, 1)
-    case 0xda:
-      return skipString(bytes, at, 2)
-    case 0xdb:
-      return skipString(bytes, at, 4)
     case 0xc4:
+    case 0xd9:
       return checkBounds(bytes, at + 2 + readLength(bytes, at + 1, 1))
     case 0xc5:
+    case 0xda:
       return checkBounds(bytes, at + 3 + readLength(bytes, at + 1, 2))
     case 0xc6:
+    case 0xdb:
       return checkBounds(bytes, at + 5 + readLength(bytes, at + 1, 4))
     case 0xc7:
       return skipExtension(bytes, at + 2, readLength(bytes, at + 1, 1))
@@ -115,20 +96,6 @@ function skipValue(bytes: Uint8Array, at: number, depth: number): number {
     default:
       return malformedOffset
   }
-}
-
-function skipString(bytes: Uint8Array, head: number, lengthBytes: number): number {
-  const start = head + 1 + lengthBytes
-  const end = checkBounds(bytes, start + readLength(bytes, head + 1, lengthBytes))
-  if (
-    end - start > maxBomSafeBytes &&
-    bytes[start] === 0xef &&
-    bytes[start + 1] === 0xbb &&
-    bytes[start + 2] === 0xbf
-  ) {
-    ;(bomStrings ??= []).push({ head, start, end })
-  }
-  return end
 }
 
 function skipItems(bytes: Uint8Array, at: number, count: number, depth: number): number {

@@ -1,14 +1,17 @@
-import { execFile } from 'node:child_process'
-import { isDeepStrictEqual, promisify } from 'node:util'
+import { join } from 'node:path'
+import { pathToFileURL } from 'node:url'
+import { isDeepStrictEqual } from 'node:util'
 import fc from 'fast-check'
 import { Packr } from 'msgpackr'
+import { build } from 'rolldown'
 import t from 'tap'
+import { dependenciesPlugin } from '../../../build/plugins.js'
 import { asTransientBytes } from '../../../lib/common/pure/borrowed.js'
 import { TelepathineError } from '../../../lib/common/errors.js'
 import { decodeValue, encodeValue } from '../../../lib/common/codec/values.js'
 import { overrideChecks } from '../../fixtures/checks.js'
 import { assertProperty } from '../../fixtures/holds.js'
-import { loaderFlags } from '../../fixtures/script.js'
+import { projectRoot } from '../../fixtures/script.js'
 
 const maxBytes = 1 << 20
 
@@ -92,23 +95,18 @@ t.test('a string is encoded the same alone as in an array, at every length bound
   }
 })
 
-t.test('a string keeps its leading U+FEFF, regardless of its length or position', async (t) => {
+t.test('in the built package, a string keeps its leading U+FEFF, regardless of its length or position', async (t) => {
+  const file = join(t.testdir(), 'values.mjs')
+  const input = join(projectRoot, 'lib/common/codec/values.ts')
+  await build({ input, platform: 'node', plugins: [dependenciesPlugin], output: { file } })
+  const built = await import(pathToFileURL(file).href)
   for (const length of [0, 61, 62, 252, 253, 70_000]) {
     for (const text of ['\ufeff', '\ufeff\ufeff'].map((marks) => marks + 'x'.repeat(length))) {
-      const value = [text, { [text]: Buffer.from(text) }, new Map([[text, text]]), new Set([text]), 7]
-      t.ok(isDeepStrictEqual([roundTrip(text), roundTrip(value)], [text, value]))
+      for (const value of [text, [text, { [text]: Buffer.from(text) }, new Map([[text, text]]), new Set([text]), 7]]) {
+        t.ok(isDeepStrictEqual(built.decodeValue(built.encodeValue(value, maxBytes)), value))
+      }
     }
   }
-})
-
-t.test("a leading U+FEFF is also kept without the decoder's native addon, as in the published package", async (t) => {
-  const codec = import.meta.resolve('../../../lib/common/codec/values.js')
-  const program = `import { decodeValue, encodeValue } from '${codec}'
-    const texts = [61, 62, 300, 70_000].map((length) => '\\ufeff' + 'x'.repeat(length))
-    const value = [texts, Object.fromEntries(texts.map((text) => [text, '\\ufeff' + text]))]
-    console.log(JSON.stringify(decodeValue(encodeValue(value, 1e6))) === JSON.stringify(value))`
-  const args = [...loaderFlags, '--input-type=module', '-e', program]
-  t.equal((await promisify(execFile)(process.execPath, args)).stdout, 'true\n')
 })
 
 t.test('a string inside a larger buffer is decoded only from its exact byte range', async (t) => {
