@@ -1,4 +1,4 @@
-/** Serializes large JSON documents in small chunks. Concatenating the chunks gives the same string as `toJSON`. */
+/** Serializes large JSON documents in small chunks. The concatenated chunks parse like the result of `toJSON`. */
 import { toJSON } from './json.js'
 
 /**
@@ -30,28 +30,12 @@ export function* objectChunks(fields: Readonly<Record<string, string>>, name: st
 export function* arrayRecordChunks(names: readonly string[], listOf: (name: string) => readonly unknown[]): JSONChunks {
   let comma = ''
   yield '{'
-  for (const name of inPropertyOrder(names)) {
-    const list = name === undefined ? [] : listOf(name)
+  for (const name of names) {
+    const list = listOf(name)
     yield list.length === 0 ? '' : `${comma}${JSON.stringify(name)}:`
     if (list.length === 0) continue
     comma = ','
     yield* arrayChunks(list)
   }
   yield '}'
-}
-
-/**
- * Yields names in JavaScript's property order: integer keys first, in ascending order, then the rest. While it is still
- * classifying the names, it yields undefined for each one so that the caller can pause.
- */
-function* inPropertyOrder(names: readonly string[]): Iterable<string | undefined> {
-  const indices: number[] = []
-  const others: string[] = []
-  for (const name of names) {
-    if (/^(?:0|[1-9]\d{0,9})$/.test(name) && Number(name) < 2 ** 32 - 1) indices.push(Number(name))
-    else others.push(name)
-    yield undefined
-  }
-  for (const index of Uint32Array.from(indices).sort()) yield String(index)
-  yield* others
 }
