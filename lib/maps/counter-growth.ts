@@ -1,6 +1,6 @@
 import { describeValue } from '../common/arguments.js'
 import type { Clock } from '../common/time/clock.js'
-import type { Report, Reporter } from '../common/warnings.js'
+import type { Reporter } from '../common/warnings.js'
 import { entryOverheadBytes } from '../gossip/config.js'
 import type { Gossip } from '../gossip/gossip.js'
 import type { Table } from '../gossip/tables/table.js'
@@ -24,7 +24,9 @@ const checkDelayMs = 5_000
  */
 const warningIntervalMs = 120_000
 
-const cleanupAdvice = 'to free the existing shares, delete or collapse the counters (see docs/shared.md)'
+const remedy =
+  'enable counterHandoff and await joined() and stop() in every process, or raise maxSharedBytes; ' +
+  'to free the existing shares, delete or collapse the counters (see docs/shared.md)'
 
 /** The dependencies of {@link CounterGrowthMonitor}. */
 export interface CounterGrowthMonitorDeps {
@@ -112,7 +114,8 @@ export class CounterGrowthMonitor {
     this.#scheduleCheck()
     if (usage === undefined) return
     this.#warnedAt = clock.now()
-    reporter.report({ code: 'ERR_TOO_LARGE', subject: 'counter shares', ...this.#explainCauseAndRemedy(usage) })
+    const cause = `${usage}, and a restarted process can add more`
+    reporter.report({ code: 'ERR_TOO_LARGE', subject: 'counter shares', cause, remedy })
   }
 
   #describeUsage({ view, tables, lastWrites, writerIds }: Gossip): string | undefined {
@@ -132,35 +135,6 @@ export class CounterGrowthMonitor {
       view.hasJoined && (2 * valueBytes >= limitBytes || this.#hasTooManyShares(this.#expectedSharesPerCounter))
     if (!growsDisk && !isGrowing) return undefined
     return `counter shares use about ${this.#extraShareBytes(1)} of the ${limitBytes} bytes in maxSharedBytes`
-  }
-
-  #explainCauseAndRemedy(usage: string): Pick<Report, 'cause' | 'remedy'> {
-    const { view, writerIds } = this.#deps.gossip
-    if (!view.config.counterHandoff) {
-      return {
-        cause: `${usage}, and each restarted process adds more`,
-        remedy: `enable the counterHandoff option, or raise maxSharedBytes; ${cleanupAdvice}`,
-      }
-    }
-    if (writerIds.hasCreatedIdBeforeJoin) {
-      return {
-        cause: `${usage}, probably because processes call add() before they have joined, as this one did`,
-        remedy: `counterHandoff only works if you await joined() before the first add(); ${cleanupAdvice}`,
-      }
-    }
-    const count = this.#expectedSharesPerCounter
-    if (this.#oversizedCounter === undefined && !this.#hasTooManyShares(count)) {
-      return {
-        cause: `${usage}, and even with counterHandoff, a counter can need one per peer (up to ${count} so far)`,
-        remedy: 'raise maxSharedBytes, and check that every process awaits joined() and stop()',
-      }
-    }
-    return {
-      cause:
-        `${usage}, although counterHandoff is on: probably some processes call add() before joined(), exit without ` +
-        'stop(), all restart together, or have run without the option',
-      remedy: `await joined() and stop() in every process, and keep one with counterHandoff running; ${cleanupAdvice}`,
-    }
   }
 
   /**

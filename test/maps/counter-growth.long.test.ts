@@ -14,6 +14,6 @@ t.test('with counterHandoff, a process that exits before joining still warns abo
   for (const isWarned of [false, false, true]) {
     const job = new Script(t, path, [directory])
     t.equal(await job.ended, 0)
-    t.equal(/counter shares use .*as this one did/.test(job.stderr), isWarned)
+    t.equal(/counter shares use .*await joined\(\)/.test(job.stderr), isWarned)
   }
 })

@@ -46,10 +46,7 @@ for (const persistShared of [false, 'data'] as const) {
     const cluster = await start(2, { persistShared })
     t.equal(await restartUntilWarned(cluster), persistShared ? 7 : 8, 'the limit allows 26')
     t.equal(cluster.warnings.length, 2, 'one from each peer')
-    t.match(
-      cluster.warnings[0],
-      /counter shares use about 1\d{4} of the 65536 bytes .*enable the counterHandoff option/,
-    )
+    t.match(cluster.warnings[0], /counter shares use about 1\d{4} of the 65536 bytes .*enable counterHandoff/)
   })
 }
 
@@ -104,8 +101,7 @@ for (const counterHandoff of [false, true]) {
     const cluster = await start(14, { counterHandoff })
     cluster.sim.peers[0]!.map('large').set('key', 'x'.repeat(maxSharedBytes / 2))
     t.equal(await restartUntilWarned(cluster, { addsAt: 'ready' }), 7, 'the limit allows 13')
-    const remedies = counterHandoff ? /raise maxSharedBytes|as this one did/ : /enable the counterHandoff option/
-    t.ok(cluster.warnings.every((line) => remedies.test(line)))
+    t.ok(cluster.warnings.every((line) => line.includes('raise maxSharedBytes')))
   })
 
   t.test(`a process that stops before joining logs the warning (counterHandoff: ${counterHandoff})`, async (t) => {
@@ -128,7 +124,7 @@ t.test('with counterHandoff, the warning points out that add() was called before
   const cluster = await start(2, { counterHandoff: true })
   await restartUntilWarned(cluster, { addsAt: 'ready' })
   const own = cluster.warnings.filter((line) => line.includes(`${cluster.sim.peers[1]!.name}:`))
-  t.match(own, [/call add\(\) before they have joined, as this one did; .*await joined\(\)/])
+  t.match(own, [/counter shares use .*await joined\(\)/])
   t.notMatch(cluster.warnings.join(), /enable the/)
 })
 
@@ -136,8 +132,7 @@ t.test('with counterHandoff, the warning suggests other causes if add() was call
   const cluster = await start(2, { counterHandoff: true })
   await restartUntilWarned(cluster, { crashes: true })
   t.equal(cluster.warnings.length, 2)
-  for (const line of cluster.warnings)
-    t.match(line, /although counterHandoff is on: .*exit without stop\(\).*shared\.md\)/)
+  for (const line of cluster.warnings) t.match(line, /counter shares use .*await joined\(\) and stop\(\).*shared\.md\)/)
 })
 
 t.test('existing shares cause a warning once map data brings usage to half of maxSharedBytes', async (t) => {

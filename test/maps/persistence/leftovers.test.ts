@@ -98,9 +98,9 @@ for (const [what, [damage, isKept]] of Object.entries(damages)) {
       writeFileSync(disks.path('a', `0123456789abcdef.${extension}`), damage(read(), offsets[0]!, offsets[1]!))
       await disks.run()
       t.strictSame(extensionsOf(disks), isKept ? ['.damaged', '.shared'] : ['.shared'])
-      t.equal(disks.warnings.length, Number(extension === 'shared'))
+      t.equal(disks.warnings.length, Number(isKept && extension === 'shared'))
       if (isKept || extension === 'damaged') return
-      t.match(disks.warnings[0], /ends in the middle of a write/)
+      t.equal(disks.notices.filter((line) => line.includes('ends in the middle of a write')).length, 1)
       t.strictSame(await disks.read(), { other: 1, second: 1 })
     })
   }
