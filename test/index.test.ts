@@ -33,7 +33,7 @@ function asURL(module: string): string {
 }
 
 long('a peer loads only the packages that it uses', async (t) => {
-  const always = ['eventemitter2', 'ipaddr.js', 'msgpackr']
+  const always = ['@exodus/bytes', 'eventemitter2', 'ipaddr.js', 'msgpackr']
   t.strictSame(await packagesOf(), always)
   const start = (options: string): string => `await (await new Telepathine(0, [], ${options}).start().ready()).stop()`
   t.strictSame(await packagesOf(start('{}')), always)

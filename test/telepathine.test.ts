@@ -36,7 +36,7 @@ t.test('the constructor rejects an invalid port, seed or option with a specific 
   for (const seed of [':', '127.0.0.1:', 'nonsense', '1.2.3.4:99999', '', 5]) {
     t.throws(() => new Telepathine(0, [seed as string]), { code: 'ERR_ADDRESS' }, String(seed))
   }
-  for (const seeds of [9_000, null, { address: '10.0.0.1' }]) {
+  for (const seeds of [9_000, { address: '10.0.0.1' }]) {
     t.throws(() => new Telepathine(0, seeds as never), { code: 'ERR_ADDRESS', message: /^seeds must be an array/ })
   }
   t.throws(() => new Telepathine(0, [], { gossip: 1 } as TelepathineOptions), { code: 'ERR_OPTION', message: /gossip/ })
@@ -805,6 +805,6 @@ t.test('watch() and listen() end immediately with an aborted signal, and reject 
   const peer = new Telepathine(0)
   for (const follow of ['listen', 'watch'] as const) {
     t.strictSame(await peer[follow]('x', { signal: AbortSignal.abort() }).next(), { done: true, value: undefined })
-    t.throws(() => peer[follow]('x', null as never), { code: 'ERR_OPTION', message: /^options must be an object/ })
+    t.throws(() => peer[follow]('x', 5 as never), { code: 'ERR_OPTION', message: /^options must be an object/ })
   }
 })

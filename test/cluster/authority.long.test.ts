@@ -1,13 +1,10 @@
-import { once } from 'node:events'
 import t, { type Test } from 'tap'
 import { systemClock } from '../../lib/common/time/clock.js'
 import { Telepathine } from '../../lib/index.js'
-import { runTrialHandshake } from '../../lib/net/auth/trial-handshake.js'
 import { authority, certificate, dayMs, type IssuedCertificate, skipWithoutOpenssl } from '../fixtures/issuer.js'
 import { fileTimeoutMs } from '../fixtures/limits.js'
 import { previousRelease, releasedPackage } from '../fixtures/release.js'
 import { until } from '../fixtures/until.js'
-import { captureWarnings } from '../fixtures/warnings.js'
 
 t.setTimeout(fileTimeoutMs)
 const options = { skip: skipWithoutOpenssl }
@@ -116,13 +113,13 @@ t.test('rekey() does not start a new incarnation for a renewed or invalid certif
   await allConverse(a, b)
   let incarnations = 0
   b.on('peer:new', () => void incarnations++)
-  await captureWarnings(() => a.rekey({ ...certificate(second, [-9, -1]), ca }))
+  t.throws(() => a.rekey({ ...certificate(second, [-9, -1]), ca }))
   a.rekey({ ...certificate(first), ca })
   await allConverse(a, b, await start(t, tls, b))
   t.equal(incarnations, 1, 'only the joining peer')
 })
 
-t.test('rekey() warns only about certificates that other peers would reject', options, async (t) => {
+t.test('rekey() throws for a certificate that other peers would reject, and keeps the old one', options, async (t) => {
   const root = authority('root')
   const middle = authority('middle', undefined, root)
   const [plain, below] = [certificate(root), certificate(middle)]
@@ -143,11 +140,10 @@ t.test('rekey() warns only about certificates that other peers would reject', op
     [certificate(expired), /ca must .* be valid now, got "CN=expired"/],
     [certificate(root, undefined, 'extendedKeyUsage=serverAuth'), /cert must allow serverAuth and clientAuth/],
   ]
-  for (const [tls, warning] of defective) t.match(await captureWarnings(() => peer.rekey(tls)), [warning])
-  peer.rekey(certificate(root, undefined, '1.2.3.4=critical,ASN1:NULL'))
-  t.match(await once(process, 'warning'), [{ message: /cert must pass a handshake, got .*critical extension/ }])
+  for (const [tls, message] of defective) t.throws(() => peer.rekey(tls), { code: 'ERR_OPTION', message })
+  await t.resolves(allConverse(peer, await start(t, plain, peer)))
+  t.doesNotThrow(() => peer.rekey(certificate(root, [0.001, 9])), "the CA's clock may be a little ahead")
   const sound = [through(middle), { ...below, ca: middle.cert + root.cert }, { ...plain, ca: expired.cert + root.cert }]
-  for (const tls of sound) t.strictSame(await captureWarnings(() => peer.rekey(tls)), [])
-  for (const tls of sound) t.equal(await runTrialHandshake(tls), undefined)
-  await t.resolves(allConverse(peer, await start(t, plain, peer)), 'a valid certificate fixes the problem')
+  for (const tls of sound) t.doesNotThrow(() => peer.rekey(tls))
+  await t.resolves(allConverse(peer, await start(t, plain, peer)))
 })

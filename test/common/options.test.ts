@@ -1,7 +1,6 @@
 import t from 'tap'
-import { checkStringArray, OptionReader } from '../../lib/common/options.js'
+import { checkedByCaller, checkString, checkStringArray, integerFrom, OptionReader } from '../../lib/common/options.js'
 import { checkOptions, checkSayOptions, checkStopOptions } from '../../lib/peer/option-checks.js'
-import { captureWarnings } from '../fixtures/warnings.js'
 import { World } from '../fixtures/world.js'
 
 interface Sample {
@@ -10,12 +9,40 @@ interface Sample {
   signal?: string
 }
 
-const names = ['drainMS', 'latencyMs', 'signal'] as const
-const strict = new OptionReader<Sample>(names)
+const strict = new OptionReader<Sample>({ drainMS: integerFrom(0), latencyMs: checkedByCaller, signal: checkString })
 
-t.test('OptionReader returns the same object if all option names are valid', async (t) => {
-  const options = { drainMS: 1, signal: 'a' }
-  t.equal(strict.read(options), options)
+t.test('OptionReader checks each value, and names the option with its source and path', async (t) => {
+  const reader = new OptionReader<{ size?: number }>({ size: integerFrom(1, 9) }, { source: 'a.json', path: 'trash' })
+  t.throws(() => reader.read({ size: '5' }), {
+    code: 'ERR_OPTION',
+    message: 'a.json: option trash.size must be an integer from 1 to 9, got "5"',
+  })
+})
+
+t.test('OptionReader omits null and undefined, so that they select the default', async (t) => {
+  for (const options of [null, undefined, { drainMS: null, drainMs: null, signal: undefined }]) {
+    t.strictSame(strict.read(options), {})
+  }
+})
+
+t.test('OptionReader rejects anything but an options object, and lists the options', async (t) => {
+  const wrong = [
+    5,
+    0,
+    false,
+    '',
+    'SIGTERM',
+    [],
+    () => 1,
+    new Date(),
+    new Map(),
+    Promise.resolve({}),
+    AbortSignal.abort(),
+  ]
+  for (const options of wrong) {
+    const message = /^options must be an object, got .*: known options are drainMS, latencyMs, signal$/
+    t.throws(() => strict.read(options), { code: 'ERR_OPTION', message })
+  }
 })
 
 t.test('OptionReader accepts both Ms and MS suffixes without mutating its input', async (t) => {
@@ -26,13 +53,19 @@ t.test('OptionReader accepts both Ms and MS suffixes without mutating its input'
   t.strictSame(strict.read({ drainMs: 1, drainMS: undefined }), { drainMS: 1 })
   t.throws(() => strict.read({ drainMs: 1, drainMS: 2 }), {
     code: 'ERR_OPTION',
-    message: 'option drainMS was specified twice, got 2 and 1 as drainMs',
+    message: 'option drainMS was specified twice, got 1 and 2: keep one spelling',
   })
 })
 
 t.test('OptionReader reads known options from the prototype, and ignores unknown ones there', async (t) => {
   const options = Object.assign(Object.create({ signal: 'a', other: 1 }), { drainMs: 1 })
   t.strictSame(strict.read(options), { signal: 'a', drainMS: 1 })
+  class Config {
+    get drainMS(): number {
+      return -1
+    }
+  }
+  t.throws(() => strict.read(new Config()), { message: /^option drainMS must be/ })
 })
 
 t.test('OptionReader rejects an unknown option and suggests the closest known one', async (t) => {
@@ -41,32 +74,15 @@ t.test('OptionReader rejects an unknown option and suggests the closest known on
     message: 'unknown option drain: the nearest known is drainMS',
   })
   t.throws(() => strict.read({ ['x'.repeat(1 << 20)]: 1 }), { message: /^unknown option x{100}…: / })
-  t.throws(() => strict.read(5), { code: 'ERR_OPTION', message: 'options must be an object, got 5' })
 })
 
 t.test('OptionReader lists the known options if none resembles the unknown one', async (t) => {
   for (const name of ['jobId', 'removeOnComplete']) {
     t.throws(() => strict.read({ [name]: 1 }), {
-      message: `unknown option ${name}: known are drainMS, latencyMs, signal`,
+      message: `unknown option ${name}: known options are drainMS, latencyMs, signal`,
     })
   }
   t.throws(() => strict.read({ abortSignalOfCall: 1 }), { message: /: the nearest known is signal$/ })
-})
-
-t.test('with warnsIn set, an unknown option causes one warning per method instead of an error', async (t) => {
-  const readers = ['a()', 'b()'].map((warnsIn) => new OptionReader<Sample>(names, { warnsIn }))
-  const warnings = await captureWarnings(() => {
-    for (const reader of [...readers, ...readers]) {
-      t.strictSame(reader.read({ drain: 1, signl: 2, drainMS: 3 }), { drainMS: 3 })
-    }
-  })
-  t.strictSame(
-    warnings,
-    ['a()', 'b()'].flatMap((call) => [
-      `${call} ignores the unknown option drain: the nearest known is drainMS`,
-      `${call} ignores the unknown option signl: the nearest known is signal`,
-    ]),
-  )
 })
 
 t.test('a peer accepts both Ms and MS suffixes in its options', async (t) => {
@@ -84,7 +100,7 @@ t.test('a peer accepts both Ms and MS suffixes in its options', async (t) => {
   t.ok(world.now - began >= 200, 'stop() drains')
 })
 
-t.test('stop() requires a finite timeoutMS, and accepts a signal name instead of options', async (t) => {
+t.test('stop() requires a finite timeoutMS, and works as a signal listener', async (t) => {
   t.strictSame(checkStopOptions(undefined), {
     drainMS: 0,
     grace: undefined,
@@ -95,24 +111,8 @@ t.test('stop() requires a finite timeoutMS, and accepts a signal name instead of
   for (const timeoutMS of [Infinity, -1, NaN, '5']) {
     t.throws(() => checkStopOptions({ timeoutMS } as object), { code: 'ERR_OPTION', message: /^option timeoutMS must/ })
   }
-  t.strictSame(await captureWarnings(() => checkStopOptions('SIGTERM' as never)), [])
-})
-
-t.test('watch(), listen(), map.watch() and stop() warn about unknown options', async (t) => {
-  const peer = new World().peer()
-  const calls: Record<string, (options: object) => unknown> = {
-    'watch()': (options) => peer.watch('k', options),
-    'listen()': (options) => peer.listen('e', options),
-    'map.watch()': (options) => peer.map('m').watch('k', options),
-    'stop()': (options) => peer.stop(options),
-  }
-  for (const [name, call] of Object.entries(calls)) {
-    const warnings = await captureWarnings(() => call({ odd: 1 }))
-    t.strictSame(
-      warnings.map((text) => text.split(':')[0]),
-      [`${name} ignores the unknown option odd`],
-    )
-  }
+  for (const signal of ['SIGTERM', new Event('abort')])
+    t.strictSame(checkStopOptions(signal as never), checkStopOptions())
 })
 
 t.test('the error for a list of strings identifies the item that is not a string', async (t) => {

@@ -127,11 +127,6 @@ t.test('address: auto requires the network or tls option', async (t) => {
   })
 })
 
-t.test('without network or tls, address: auto is taken literally on a machine whose host name is auto', async (t) => {
-  t.capture(os, 'hostname', () => 'auto')
-  t.equal(new Telepathine(9000, [], { address: 'auto' }).name, 'auto:9000')
-})
-
 t.test('a peer joins under its detected address, with a network key or a certificate', async (t) => {
   for (const options of [{ network }, { tls: certificatesOf('one') }]) {
     const first = await new Telepathine(0, [], options).start().ready()
