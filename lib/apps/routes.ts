@@ -1,5 +1,6 @@
 import { HTTPError } from '../http/errors.js'
 import type { Exchange } from '../http/exchange.js'
+import { optionsBody } from '../http/options-body.js'
 import type { Route } from '../http/routes.js'
 import type { VersionSummary } from './bundle/catalog.js'
 import { archiveLimits, maxManifestLength, type SignedManifest } from './bundle/manifest.js'
@@ -14,6 +15,8 @@ interface RunOptions {
   peers?: number
   hash?: string
 }
+
+const runBody = optionsBody<RunOptions>({ peers: { type: 'number' }, hash: { type: 'string' } })
 
 /** The part of `AppHost` that the HTTP routes use. The objects that it returns are sent to the client unchanged. */
 export interface AppHostApi {
@@ -67,10 +70,10 @@ export function appRoutes(host: AppHostApi, summarizeVersions: (dir: string) => 
       writes: true,
       summary:
         'Starts an app in the cluster. The body is { peers?, hash? }. Returns the desired state that peers will apply.',
-      requestBody: { schema: { type: 'object', properties: { peers: { type: 'number' }, hash: { type: 'string' } } } },
+      requestBody: runBody,
       responses: { 202: {} },
       handler: async (exchange) => {
-        exchange.json(202, { order: host.run(getAppName(exchange), parseRunOptions(await exchange.body())) })
+        exchange.json(202, { order: host.run(getAppName(exchange), runBody.read(await exchange.body())) })
       },
     },
     {
@@ -120,14 +123,6 @@ export function legacyRoutes(host: AppHostApi): Route[] {
     route('/start', 'started', run),
     route('/stop', 'stopped', halt),
   ]
-}
-
-function parseRunOptions(body: unknown): RunOptions {
-  if (typeof body !== 'object' || body === null) throw new HTTPError(400, 'ERR_VALUE', 'the body must be an object')
-  const { peers, hash } = body as { peers?: unknown; hash?: unknown }
-  if (hash !== undefined && typeof hash !== 'string') throw new HTTPError(400, 'ERR_VALUE', 'hash must be a string')
-  if (peers !== undefined && typeof peers !== 'number') throw new HTTPError(400, 'ERR_VALUE', 'peers must be a number')
-  return { ...(peers !== undefined && { peers }), ...(hash !== undefined && { hash }) }
 }
 
 async function deploy(host: AppHostApi, exchange: Exchange): Promise<void> {

@@ -1,5 +1,20 @@
+import { invalidArgument } from '../common/arguments.js'
 import { HTTPError } from './errors.js'
 import type { Exchange } from './exchange.js'
+import type { Parameter } from './parameters.js'
+
+/**
+ * The headers of a conditional write. Their syntax is checked because a malformed `If-None-Match` matches nothing, so
+ * the write would be unconditional.
+ */
+export const writeConditions = ['If-Match', 'If-None-Match'].map((name): Parameter<string> => ({
+  name,
+  schema: { type: 'string' },
+  parse(text) {
+    if (text === '*' || text.split(',').every((tag) => /^(W\/)?"[^"*]*"$/.test(tag.trim()))) return text
+    throw invalidArgument(name, text, '* without quotes, or ETags with their double quotes')
+  },
+}))
 
 /**
  * Whether an `If-Match` or `If-None-Match` list (RFC 9110, 13.1) matches a resource's ETag. `tag` is undefined if the

@@ -4,16 +4,18 @@ import { checkBody, readChunks, readJSON } from './body.js'
 import { HTTPError } from './errors.js'
 import { toJSON } from './json.js'
 import type { JSONChunks } from './json-chunks.js'
+import type { Parameter } from './parameters.js'
 
 /** Limits on how much of a large response is written per event loop iteration, in chunks and in characters. */
 const maxChunksPerWrite = 2_048
 const maxLengthPerWrite = 64 << 10
 
-/** The parameters parsed from a request URL. */
+/** The parameters parsed from a request. */
 export interface RequestParameters {
   /** Path parameters by name, still percent-encoded. */
   readonly path: ReadonlyMap<string, string>
-  readonly query: URLSearchParams
+  /** The validated query parameters and headers. */
+  readonly values: ReadonlyMap<Parameter, unknown>
   /** The path prefix under which the routes are mounted, without a trailing slash. By default, there is no prefix. */
   readonly root?: string | undefined
 }
@@ -58,14 +60,9 @@ export class Exchange {
     }
   }
 
-  /** Returns the first value of a query parameter, or undefined if it is absent. */
-  query(name: string): string | undefined {
-    return this.#parameters.query.get(name) ?? undefined
-  }
-
-  /** All values of a query parameter. */
-  queryAll(name: string): string[] {
-    return this.#parameters.query.getAll(name)
+  /** Returns the value of a query parameter or header that the route declares, or undefined if it is absent. */
+  get<T>(parameter: Parameter<T>): T | undefined {
+    return this.#parameters.values.get(parameter) as T | undefined
   }
 
   /** Returns the value of a request header, or undefined if it is absent. */
@@ -161,19 +158,4 @@ export class Exchange {
   empty(status: number, headers: Readonly<Record<string, string>> = {}): void {
     this.response.writeHead(status, headers).end()
   }
-}
-
-/**
- * Parses an integer from a header or query parameter.
- *
- * @throws HTTPError 400 if the value is not an integer from `min` to `max`
- */
-export function parseInteger(name: string, text: string, min: number, max: number): number {
-  const value = /^\d{1,11}$/.test(text) ? Number(text) : NaN
-  if (value >= min && value <= max) return value
-  throw new HTTPError(
-    400,
-    'ERR_OPTION',
-    `${name} must be an integer from ${min} to ${max}, got ${JSON.stringify(text)}`,
-  )
 }

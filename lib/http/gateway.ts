@@ -8,6 +8,7 @@ import { Exchange } from './exchange.js'
 import { Guard, type GuardOptions } from './guard.js'
 import { toJSON } from './json.js'
 import type { Route, RouteTable } from './routes.js'
+import { parseParameters } from './validation.js'
 
 const log = createDebug('telepathine:http')
 
@@ -88,7 +89,7 @@ class GatewayRequest extends IncomingMessage {
 
 /**
  * Serves HTTP on connections that were accepted on the peer's port. Each request passes the access checks of a
- * {@link Guard} and is then dispatched to a route. Errors are sent as a status code with the body
+ * {@link Guard}, is validated, and is then dispatched to a route. Errors are sent as a status code with the body
  * `{ "error": { "code", "message" } }`.
  */
 export class Gateway {
@@ -258,8 +259,9 @@ export class Gateway {
     const { path, query } = target
     if ('route' in match) {
       this.#guard.checkAccess(request, match.route)
+      const values = parseParameters(match.route, query, request.headers)
       this.#options.onRouteStart?.(match.route, response)
-      const parameters = { path: match.parameters, query: new URLSearchParams(query), root: this.#options.path }
+      const parameters = { path: match.parameters, values, root: this.#options.path }
       return match.route.handler(new Exchange(request, response, parameters, maxBodyBytes))
     }
     if (match.allowed.length === 0) throw new HTTPError(404, 'ERR_KEY', `there is no route ${path}`)

@@ -1,5 +1,6 @@
 import type { PeerPort } from '../peer/port.js'
 import type { Exchange } from './exchange.js'
+import type { Parameter } from './parameters.js'
 
 /** Describes a request or response body in the OpenAPI document. */
 export interface BodySpec {
@@ -7,6 +8,8 @@ export interface BodySpec {
   readonly type?: string
   /** A JSON Schema. By default, any value is allowed. */
   readonly schema?: object
+  /** The field names, if the body is an object of options. */
+  readonly fields?: readonly string[]
 }
 
 /** A method and path of the HTTP API, with its handler. */
@@ -27,13 +30,18 @@ export interface Route {
   readonly isHealthCheck?: boolean
   /** The route's description. This field and the next four are used to generate `/openapi.json`. */
   readonly summary: string
-  /** Query parameters. */
-  readonly query?: readonly string[]
-  readonly headers?: readonly string[]
+  /** The query parameters. A request with any other is rejected (see `validation.ts`). */
+  readonly query?: readonly Parameter[]
+  /** The request headers. Any other `X-Telepathine-` header is rejected, as is a precondition on a write. */
+  readonly headers?: readonly Parameter[]
   /** The request body, if the route expects one. */
   readonly requestBody?: BodySpec
   /** The successful responses by status, where null means no body. Defaults to 200 with JSON. */
   readonly responses?: Readonly<Record<number, BodySpec | null>>
+  /** The kinds of undeclared parameters to accept, because this route's clients add them for their own purposes. */
+  readonly ignores?: readonly ('query' | 'headers')[]
+  /** Parameters that other routes ignore, but that a client would expect to have an effect on this one. */
+  readonly rejects?: { readonly query?: readonly string[]; readonly headers?: readonly string[] }
   /** Handles a request. If it throws, the error is sent as the response (see `errors.ts`). */
   readonly handler: (exchange: Exchange) => void | Promise<void>
 }

@@ -1,5 +1,4 @@
 import t from 'tap'
-import { captureWarnings } from '../fixtures/warnings.js'
 import { ask, served } from './fixtures/ask.js'
 import { queued } from './fixtures/queued.js'
 
@@ -110,35 +109,6 @@ t.test('headers for durability, delay or attempts create a job, even without Pre
   t.strictSame(Object.keys(later.json as object), ['token', 'done'], 'not stored')
   const chosen = await ask(peer, '/jobs/job', post(1, { 'x-telepathine-target': peer.name }))
   t.strictSame(Object.keys(chosen.json as object), ['token', 'done'], 'not stored, because it names a worker')
-})
-
-t.test('headers that have no effect cause a warning, and the task still runs', async (t) => {
-  const { peer, work } = await queued(t)
-  work.serve('job', (n: number) => n, { tags: ['gpu'] })
-  const durable = { 'x-telepathine-durable': 'true' }
-  const odd: readonly (readonly [headers: Readonly<Record<string, string>>, message: RegExp])[] = [
-    [{ 'x-telepathine-durable': 'yes' }, /x-telepathine-durable must be true or false, got "yes"/],
-    [{ 'x-telepathine-idempotent': '1' }, /x-telepathine-idempotent must be true or false, got "1"/],
-    [{ 'x-telepathine-request-id': '7' }, /the unknown header "x-telepathine-request-id" is ignored/],
-    [{ 'x-telepathine-delay': '5' }, /the nearest known is X-Telepathine-Delay-Ms$/],
-    [{ ...durable, 'x-telepathine-target': peer.name }, /target cannot be combined with .*durable/],
-    [{ 'x-telepathine-delay-ms': '5', 'x-telepathine-tags': 'gpu' }, /tags cannot be combined with .*delay-ms/],
-    [{ 'x-telepathine-durable': 'false', 'x-telepathine-attempts': '2' }, /-durable: false cannot .*-attempts/],
-  ]
-  for (const [headers, message] of odd) {
-    const warnings = await captureWarnings(async () => {
-      for (const json of [1, 2]) {
-        t.match(await ask(peer, '/jobs/job', { method: 'POST', json, headers }), { status: 200, json })
-      }
-    })
-    t.equal(warnings.length, 1)
-    t.match(warnings[0], message)
-  }
-  t.strictSame((await ask(peer, '/queues')).json, [])
-  await captureWarnings(async () => {
-    const answer = await ask(peer, '/jobs/job', post(1, { ...durable, 'x-telepathine-target': peer.name }))
-    t.match(answer, { status: 202, json: { durable: true } }, 'stored, because the client does not wait')
-  })
 })
 
 t.test('an unknown or expired job ID returns 404', async (t) => {

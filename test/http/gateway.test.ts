@@ -3,6 +3,7 @@ import { connect, createServer, type AddressInfo, type Socket } from 'node:net'
 import t, { type Test } from 'tap'
 import type { Exchange } from '../../lib/http/exchange.js'
 import { Gateway } from '../../lib/http/gateway.js'
+import { rawParameter } from '../../lib/http/parameters.js'
 import { RouteTable, type Route } from '../../lib/http/routes.js'
 import { until } from '../fixtures/until.js'
 import { virtualTime } from '../fixtures/virtual-time.js'
@@ -278,7 +279,8 @@ t.test('a WebSocket request with a body is rejected, however much of the body ha
 })
 
 t.test('the host in an absolute request target overrides the Host header', async (t) => {
-  const { port } = await gatewayFor(t, { method: 'GET', handler: (e) => e.json(200, e.query('q')) })
+  const q = rawParameter('q')
+  const { port } = await gatewayFor(t, { method: 'GET', query: [q], handler: (e) => e.json(200, e.get(q)) })
   const rest = 'HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n'
   t.match(await raw(port, `GET http://localhost:${port}/x?q=1 ${rest}`), /^HTTP\/1\.1 200[^]*"1"/)
   t.match(await raw(port, `GET http://evil.example/x ${rest}`), /^HTTP\/1\.1 403/)

@@ -17,7 +17,7 @@ import { ask, served } from './fixtures/ask.js'
 async function answering(t: Test, pieces: () => JSONChunks) {
   const answers: { exchange: Exchange; ended: Promise<void> }[] = []
   const server = createServer((request, response) => {
-    const exchange = new Exchange(request, response, { path: new Map(), query: new URLSearchParams() }, 0)
+    const exchange = new Exchange(request, response, { path: new Map(), values: new Map() }, 0)
     answers.push({ exchange, ended: exchange.streamJSON(pieces()) })
   })
   await once(server.listen(0, '127.0.0.1'), 'listening')

@@ -19,7 +19,7 @@ async function streamTo(t: Test, accept: string): Promise<{ stream: MessageStrea
   const served = once(server, 'request') as Promise<ConstructorParameters<typeof Exchange>>
   asked.end()
   const [incoming, outgoing] = await served
-  const parameters = { path: new Map<string, string>(), query: new URLSearchParams() }
+  const parameters = { path: new Map<string, string>(), values: new Map() }
   const stream = new MessageStream(new Exchange(incoming, outgoing, parameters, 0))
   const [answer] = await answered
   return { stream, answer }

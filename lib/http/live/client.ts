@@ -1,18 +1,13 @@
 import type { WebSocket } from 'ws'
+import { TelepathineError } from '../../common/errors.js'
+import { checkedByCaller, OptionReader } from '../../common/options.js'
 import type { Steps } from '../../common/pure/slices.js'
 import type { PeerPort } from '../../peer/port.js'
 import { KeySearch, type KeyChanges } from './key-search.js'
-import { activityKinds, LiveCloseCode, liveProtocolVersion } from './protocol.js'
-import type {
-  ActivityKind,
-  KeyQuery,
-  LiveDelta,
-  LiveMessage,
-  LiveSnapshot,
-  LiveSubscription,
-  ActivityQuery,
-} from './protocol.js'
+import { LiveCloseCode, liveProtocolVersion } from './protocol.js'
+import type { LiveDelta, LiveMessage, LiveSnapshot, LiveSubscription } from './protocol.js'
 import { ActivityFilter, type ActivityStream } from './activity.js'
+import { parseSubscription } from './subscription.js'
 
 /** How long a client has to send its `hello` message after connecting. */
 const helloTimeoutMs = 10_000
@@ -21,8 +16,12 @@ const maxBacklogBytes = 1 << 20
 /** How long a client's send buffer can stay above `maxBacklogBytes` before the connection is closed. */
 const slowClientTimeoutMs = 30_000
 const maxMessagesPerSecond = 50
-/** Maximum length of the text in a search or filter. */
-const maxSearchTextLength = 1_024
+/** The WebSocket protocol's limit for the reason in a close frame. */
+const maxCloseReasonBytes = 123
+
+const wantFields = { type: checkedByCaller, want: checkedByCaller }
+const wantMessage = new OptionReader(wantFields)
+const helloMessage = new OptionReader({ ...wantFields, version: checkedByCaller, token: checkToken })
 
 /** The dependencies that the feed provides to a {@link LiveClient}. */
 export interface LiveClientDeps {
@@ -149,7 +148,8 @@ export class LiveClient {
   }
 
   #closeAsBadRequest(reason: string): void {
-    this.end(LiveCloseCode.badRequest, reason)
+    const { read } = new TextEncoder().encodeInto(reason, new Uint8Array(maxCloseReasonBytes))
+    this.end(LiveCloseCode.badRequest, reason.slice(0, read))
   }
 
   #handleMessage(text: string): void {
@@ -165,10 +165,22 @@ export class LiveClient {
     if (message['type'] === 'hello' && !this.#isOpen) return this.#handleHello(message)
     if (message['type'] !== 'want' || !this.#isOpen)
       return this.#closeAsBadRequest('the first message must be hello, and later messages must be want')
-    this.#handleSubscription(message['want'])
+    const want = this.#validate(() => parseSubscription(wantMessage.read(message).want))
+    if (want) this.#subscribe(want)
   }
 
-  #handleHello({ version, token, want }: Readonly<Record<string, unknown>>): void {
+  /** Returns the result of `parse`. If it throws, closes the connection with the error's message instead. */
+  #validate<T>(parse: () => T): T | undefined {
+    try {
+      return parse()
+    } catch (error) {
+      this.#closeAsBadRequest((error as Error).message)
+      return undefined
+    }
+  }
+
+  #handleHello(message: Readonly<Record<string, unknown>>): void {
+    const { version, token } = message
     if (version !== liveProtocolVersion)
       return this.end(LiveCloseCode.version, `version must be ${liveProtocolVersion}`)
     try {
@@ -176,19 +188,15 @@ export class LiveClient {
     } catch {
       return this.end(LiveCloseCode.unauthorized, 'the token is missing or wrong')
     }
+    const want = this.#validate(() => parseSubscription(helloMessage.read(message).want ?? {}))
+    if (!want) return
     this.#cancelHelloTimeout()
     this.#isOpen = true
-    if (want !== undefined) this.#handleSubscription(want)
+    this.#subscribe(want)
     this.#deps.onReady()
   }
 
-  #handleSubscription(value: unknown): void {
-    const want = parseSubscription(value)
-    if (!want)
-      return this.#closeAsBadRequest(
-        'want must be { keys?: { text?, peer? } | null, stream?: { text?, kinds? } | null }',
-      )
-    const { keys, stream } = want
+  #subscribe({ keys, stream }: LiveSubscription): void {
     const { port, activity } = this.#deps
     if (keys !== undefined) this.#search = keys ? new KeySearch(port, keys) : undefined
     if (stream === undefined) return
@@ -201,6 +209,12 @@ export class LiveClient {
   }
 }
 
+/** The error names only the type, because the value can be the token. */
+function checkToken(name: string, value: unknown): string {
+  if (typeof value === 'string') return value
+  throw new TelepathineError('ERR_OPTION', `${name} must be a string, got a value of type ${typeof value}`)
+}
+
 function parseMessage(text: string): Readonly<Record<string, unknown>> {
   try {
     const message: unknown = JSON.parse(text)
@@ -208,35 +222,4 @@ function parseMessage(text: string): Readonly<Record<string, unknown>> {
   } catch {
     return {}
   }
-}
-
-/** Validates the subscription in a message's `want` field. Returns undefined if it is invalid. */
-function parseSubscription(value: unknown): LiveSubscription | undefined {
-  if (typeof value !== 'object' || value === null) return undefined
-  const { keys, stream } = value as Partial<Record<string, unknown>>
-  const read = {
-    ...(keys !== undefined && { keys: parseKeyQuery(keys) }),
-    ...(stream !== undefined && { stream: parseActivityQuery(stream) }),
-  }
-  return Object.values(read).includes(undefined) ? undefined : (read as LiveSubscription)
-}
-
-function parseKeyQuery(value: unknown): KeyQuery | null | undefined {
-  if (typeof value !== 'object' || value === null) return value === null ? null : undefined
-  const { text, peer } = value as Partial<Record<string, unknown>>
-  if (!isValidSearchText(text) || !isValidSearchText(peer)) return undefined
-  return { ...(text !== undefined && { text }), ...(peer !== undefined && { peer }) }
-}
-
-function parseActivityQuery(value: unknown): ActivityQuery | null | undefined {
-  if (typeof value !== 'object' || value === null) return value === null ? null : undefined
-  const { text, kinds } = value as Partial<Record<string, unknown>>
-  const known: readonly unknown[] = activityKinds
-  if (!isValidSearchText(text)) return undefined
-  if (kinds !== undefined && !(Array.isArray(kinds) && kinds.every((kind) => known.includes(kind)))) return undefined
-  return { ...(text !== undefined && { text }), ...(kinds !== undefined && { kinds: kinds as ActivityKind[] }) }
-}
-
-function isValidSearchText(text: unknown): text is string | undefined {
-  return text === undefined || (typeof text === 'string' && text.length <= maxSearchTextLength)
 }

@@ -98,6 +98,7 @@ export class LiveFeed {
         path: '/live',
         writes: false,
         open: true,
+        ignores: ['query', 'headers'],
         summary: `A WebSocket (${liveProtocol}) with the live state of the cluster, as this peer sees it.`,
         responses: { 101: null },
         handler: () => {

@@ -3,8 +3,12 @@ import { getDispatcherInternals } from '../../work/dispatcher.js'
 import type { Dispatcher } from '../../work/index.js'
 import { entityServicePrefix } from '../../work/routing/entity-stats.js'
 import { HTTPError } from '../errors.js'
-import { type Exchange, parseInteger } from '../exchange.js'
+import type { Exchange } from '../exchange.js'
+import { integerParameter, rawParameter } from '../parameters.js'
 import type { Route } from '../routes.js'
+
+const limit = integerParameter('limit', 1, 1_000)
+const from = rawParameter('from')
 
 /**
  * Routes for the stored state of entities. Keys and state can be confidential, so even reading requires write access.
@@ -32,13 +36,10 @@ export function entityRoutes(work: Dispatcher): Route[] {
       summary:
         "Returns a page of the stored keys of an entity type: { keys, next }. Set ?from= to the previous page's " +
         'next cursor, and ?limit= to the page size (default: 100).',
-      query: ['limit', 'from'],
+      query: [limit, from],
       handler: async (exchange) => {
-        const limit = parseInteger('limit', exchange.query('limit') ?? '100', 1, 1_000)
-        exchange.json(
-          200,
-          await withEntities(exchange, (entities) => entities.keys({ limit, from: exchange.query('from') })),
-        )
+        const range = { limit: exchange.get(limit), from: exchange.get(from) }
+        exchange.json(200, await withEntities(exchange, (entities) => entities.keys(range)))
       },
     },
     {

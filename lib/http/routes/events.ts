@@ -1,9 +1,10 @@
+import { invalidArgument } from '../../common/arguments.js'
+import { omitUndefined } from '../../common/options.js'
 import { HTTPError } from '../errors.js'
-import { type Exchange, parseInteger } from '../exchange.js'
 import { MessageStream } from '../message-stream.js'
+import { booleanParameter, durationParameter, type Parameter } from '../parameters.js'
 import type { Route } from '../routes.js'
 import type { LocalWrite, PeerPort } from '../../peer/port.js'
-import type { SayOptions } from '../../peer/types.js'
 
 /**
  * Maximum number of open event streams. This bounds memory use, because each {@link MessageStream} has its own send
@@ -17,6 +18,11 @@ const maxDurationMs = 31_536_000_000
 /** Maximum number of `**` wildcards in a pattern, because each one multiplies the cost of matching a name. */
 const maxDoubleStars = 2
 
+const duration = durationParameter('durationMS', 0, maxDurationMs)
+const newcomers = booleanParameter('newcomers')
+const eventPatterns = patternsParameter('hear')
+const keyPatterns = patternsParameter('know')
+
 /** Routes for sending events, and for streaming events and key changes. The streams end when `closing` aborts. */
 export function eventRoutes(port: PeerPort, closing: AbortSignal): Route[] {
   const { peer } = port
@@ -29,11 +35,12 @@ export function eventRoutes(port: PeerPort, closing: AbortSignal): Route[] {
       summary:
         'Publishes an event, with the JSON body as its data, to all other peers and to peers that join within ' +
         '?durationMS= (default: 20,000). With ?newcomers=false, only peers that have already joined receive it.',
-      query: ['durationMS', 'newcomers'],
+      query: [duration, newcomers],
+      rejects: { headers: ['Idempotency-Key'] },
       requestBody: {},
       responses: { 202: null },
       handler: async (exchange) => {
-        const options = parseSayOptions(exchange)
+        const options = omitUndefined({ durationMS: exchange.get(duration), newcomers: exchange.get(newcomers) })
         const data = await exchange.body()
         peer.say(exchange.parameter('name'), data, options)
         exchange.empty(202)
@@ -47,12 +54,11 @@ export function eventRoutes(port: PeerPort, closing: AbortSignal): Route[] {
         'Streams events (say: event, data, from) and key changes (set: peer, key, value, expiresAt). ?hear= ' +
         'filters events and ?know= filters keys by pattern: * matches one segment, and ** any number. Default: ' +
         '?hear=**. The format is server-sent events, or NDJSON if the client accepts it.',
-      query: ['hear', 'know'],
+      query: [eventPatterns, keyPatterns],
       responses: { 200: { type: 'text/event-stream', schema: { type: 'string' } } },
       handler: (exchange) => {
-        const hear = parsePatterns(exchange, 'hear')
-        const know = parsePatterns(exchange, 'know')
-        if (hear.length + know.length === 0) hear.push('**')
+        const know = exchange.get(keyPatterns) ?? []
+        const hear = exchange.get(eventPatterns) ?? (know.length === 0 ? ['**'] : [])
         if (streams >= maxStreams) {
           const reason = `at most ${maxStreams} event streams can be open`
           throw new HTTPError(503, 'ERR_OVERLOAD', reason, { 'retry-after': '5' })
@@ -95,28 +101,20 @@ export function eventRoutes(port: PeerPort, closing: AbortSignal): Route[] {
   ]
 }
 
-function parseSayOptions(exchange: Exchange): SayOptions {
-  const durationMS = exchange.query('durationMS')
-  const newcomers = exchange.query('newcomers') ?? 'true'
-  if (newcomers !== 'true' && newcomers !== 'false') {
-    throw new HTTPError(400, 'ERR_OPTION', `newcomers must be true or false, got ${JSON.stringify(newcomers)}`)
-  }
+function patternsParameter(name: string): Parameter<readonly string[]> {
   return {
-    newcomers: newcomers === 'true',
-    ...(durationMS !== undefined && { durationMS: parseInteger('durationMS', durationMS, 0, maxDurationMs) }),
+    name,
+    schema: { type: 'array', items: { type: 'string' }, maxItems: maxPatterns },
+    parse(pattern, previous = []) {
+      if (previous.length === maxPatterns) {
+        throw new HTTPError(400, 'ERR_OPTION', `${name} must have at most ${maxPatterns} patterns`)
+      }
+      const doubleStars = pattern.split(':').filter((segment) => segment === '**').length
+      if (pattern === '' || pattern.length > maxPatternLength || doubleStars > maxDoubleStars) {
+        const rule = `a pattern of 1 to ${maxPatternLength} characters, with ** at most ${maxDoubleStars} times`
+        throw invalidArgument(name, pattern, rule, 'ERR_KEY')
+      }
+      return [...previous, pattern]
+    },
   }
-}
-
-function parsePatterns(exchange: Exchange, name: string): string[] {
-  const given = exchange.queryAll(name)
-  if (given.length > maxPatterns) {
-    throw new HTTPError(400, 'ERR_OPTION', `${name} must have at most ${maxPatterns} patterns, got ${given.length}`)
-  }
-  for (const pattern of given) {
-    const doubleStars = pattern.split(':').filter((segment) => segment === '**').length
-    if (pattern !== '' && pattern.length <= maxPatternLength && doubleStars <= maxDoubleStars) continue
-    const rule = `must have 1 to ${maxPatternLength} characters, with ** at most ${maxDoubleStars} times`
-    throw new HTTPError(400, 'ERR_KEY', `${name} ${rule}, got ${JSON.stringify(pattern.slice(0, 100))}`)
-  }
-  return given
 }

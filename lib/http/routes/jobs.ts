@@ -1,34 +1,16 @@
-import { describeValue } from '../../common/arguments.js'
 import { refSystemTimers } from '../../common/async/timers.js'
 import { raceTimeout } from '../../common/async/wait.js'
-import { closestName } from '../../common/options.js'
-import { warnOnce } from '../../common/warnings.js'
 import { TelepathineError } from '../../common/errors.js'
 import type { CallOptions, Dispatcher, GatherOptions, GatherOutcome } from '../../work/index.js'
 import { HTTPError, toHTTPError } from '../errors.js'
-import {
-  sendJobOutcome,
-  discardJob,
-  enqueueTask,
-  parseBooleanHeader,
-  isDurableTask,
-  looksLikeJobId,
-} from '../durable-tasks.js'
-import { parseInteger, type Exchange } from '../exchange.js'
+import { sendJobOutcome, discardJob, enqueueTask, looksLikeJobId, progressParameter } from '../durable-tasks.js'
+import type { Exchange } from '../exchange.js'
 import { toJSON } from '../json.js'
 import { MessageStream, ndjson } from '../message-stream.js'
 import { AsyncResults } from '../results.js'
 import type { Route } from '../routes.js'
+import { getCallOptions, isDurableTask, isPush, taskHeaders } from '../task-headers.js'
 
-const maxTimeoutMs = 86_400_000
-const selectionStrategies = ['p2c', 'least-loaded', 'random', 'round-robin', 'all'] as const
-/**
- * The custom headers of this API. Any other header with the same prefix causes a warning, because it might be a typo.
- */
-const apiHeaders = ['Timeout-Ms', 'Target', 'Tags', 'Select', 'Idempotent', 'Durable', 'Delay-Ms', 'Attempts'].map(
-  (name) => `X-Telepathine-${name}`,
-)
-const apiHeaderNames = apiHeaders.map((header) => header.toLowerCase())
 /**
  * How long to wait for a task's first streamed value before sending the response headers anyway, because proxies close
  * inactive connections.
@@ -41,7 +23,9 @@ const pendingBodySpec = {
 }
 /** Fields shared by all routes that run a task. */
 const commonTaskRouteFields = {
-  headers: ['Prefer', 'Idempotency-Key', ...apiHeaders],
+  headers: taskHeaders,
+  // Webhook senders add their own query parameters, such as a signature.
+  ignores: ['query'] as const,
   requestBody: {},
   responses: { 200: {}, 202: pendingBodySpec, 204: null },
 }
@@ -65,10 +49,9 @@ export function jobRoutes(
   const results = new AsyncResults()
   closing.addEventListener('abort', () => results.close())
   const handleTask = async (exchange: Exchange, name: string): Promise<void> => {
-    const options = parseCallOptions(exchange)
-    const isDurable = isDurableTask(work, exchange, name)
+    if (isDurableTask(work, exchange, name)) return enqueueTask(work, exchange, name)
+    const options = getCallOptions(exchange)
     const task = new Task(work, name, await exchange.body(), options, isTemporarilyUnavailable)
-    if (isDurable) return enqueueTask(work, exchange, name, task.input)
     // If no worker is known yet, wait until this peer has joined the cluster. A proxy without health checks sends
     // requests as soon as the TCP port is open.
     const joined = joining()
@@ -77,7 +60,7 @@ export function jobRoutes(
     }
     if (exchange.prefers('respond-async')) return respondAsync(task, results, exchange)
     try {
-      if (exchange.prefers('return=minimal')) {
+      if (isPush(exchange)) {
         await work.push(name, task.input, { ...options, signal: exchange.signal })
         return exchange.empty(204, { 'preference-applied': 'return=minimal' })
       }
@@ -117,7 +100,9 @@ export function jobRoutes(
       summary:
         'Returns the result of a task that was accepted with 202, or 202 again while the task is in progress. For ' +
         'a task in the queue, ?progress=true adds the last value that its handler emitted.',
-      query: ['progress'],
+      query: [progressParameter],
+      // A client may send the headers that started a task with every request about it.
+      ignores: ['headers'],
       responses: { 200: {}, 202: pendingBodySpec },
       handler: async (exchange) => {
         const given = exchange.parameter('token')
@@ -132,6 +117,7 @@ export function jobRoutes(
       path: '/jobs/:token',
       writes: true,
       summary: 'Cancels a task or a stored job and drops its result, or discards a dead letter.',
+      ignores: ['headers'],
       responses: { 204: null },
       handler: async (exchange) => {
         const token = exchange.parameter('token')
@@ -200,11 +186,7 @@ class Task {
   }
 
   #callAllWorkers(signal: AbortSignal): ReturnType<Dispatcher['gather']> {
-    const { timeout, idempotent, key, ...rest } = this.#options
-    if (key !== undefined || idempotent === true) {
-      const other = key === undefined ? 'x-telepathine-idempotent' : 'idempotency-key'
-      throw new HTTPError(400, 'ERR_OPTION', `x-telepathine-select: all cannot be combined with ${other}`)
-    }
+    const { timeout, idempotent: _, ...rest } = this.#options
     const options: GatherOptions = { ...rest, signal, ...(timeout !== undefined && { ttl: timeout }) }
     return this.#work.gather(this.#name, this.input, options)
   }
@@ -248,39 +230,4 @@ function respondAsync(task: Task, results: AsyncResults, exchange: Exchange): vo
   const { token } = result
   const headers = { location: `${exchange.root}/jobs/${token}`, 'preference-applied': 'respond-async' }
   exchange.json(202, { token, done: false }, headers)
-}
-
-function parseCallOptions(exchange: Exchange): CallOptions {
-  warnAboutUnknownHeaders(exchange)
-  const timeout = exchange.header('x-telepathine-timeout-ms')
-  const target = exchange.header('x-telepathine-target')
-  const tags = exchange.header('x-telepathine-tags')
-  const select = exchange.header('x-telepathine-select')
-  const key = exchange.header('idempotency-key')
-  return {
-    idempotent: parseBooleanHeader(exchange, 'x-telepathine-idempotent') ?? false,
-    ...(timeout !== undefined && { timeout: parseInteger('x-telepathine-timeout-ms', timeout, 1, maxTimeoutMs) }),
-    ...(target !== undefined && { target }),
-    ...(tags !== undefined && { tags: tags.split(',').map((tag) => tag.trim()) }),
-    ...(select !== undefined && { select: parseSelection(select) }),
-    ...(key !== undefined && { key }),
-  }
-}
-
-function warnAboutUnknownHeaders(exchange: Exchange): void {
-  for (const name in exchange.request.headers) {
-    if (!name.startsWith('x-telepathine-') || apiHeaderNames.includes(name)) continue
-    const known = closestName(name, apiHeaders)
-    // Deduplicate warnings by the suggested header rather than by the unknown name, because a client can send any
-    // number of different names.
-    warnOnce(`like ${known}`, `the unknown header ${describeValue(name)} is ignored: the nearest known is ${known}`)
-    return
-  }
-}
-
-function parseSelection(text: string): (typeof selectionStrategies)[number] {
-  const found = selectionStrategies.find((each) => each === text)
-  if (found) return found
-  const rule = `x-telepathine-select must be one of ${selectionStrategies.join(', ')}`
-  throw new HTTPError(400, 'ERR_OPTION', `${rule}, got ${JSON.stringify(text)}`)
 }

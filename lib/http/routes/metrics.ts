@@ -13,6 +13,7 @@ export function metricRoutes(families: MetricFamilies, withProcess: boolean): Ro
       method: 'GET',
       path: '/metrics',
       writes: false,
+      ignores: ['query', 'headers'],
       summary: "Returns this peer's metrics in the Prometheus text format.",
       responses: { 200: { type: 'text/plain', schema: { type: 'string' } } },
       handler: async (exchange) => {

@@ -7,6 +7,7 @@ export function openapiRoutes(routes: RouteTable): Route[] {
       method: 'GET',
       path: '/openapi.json',
       writes: false,
+      ignores: ['query', 'headers'],
       summary: 'Returns this OpenAPI document.',
       handler: (exchange) => exchange.json(200, buildDocument(routes.all, exchange.root)),
     },
@@ -58,8 +59,8 @@ function buildOperation(route: Route, path: string): object {
     summary,
     parameters: [
       ...names.map((name) => ({ name, in: 'path', required: true, schema: stringSchema })),
-      ...query.map((name) => ({ name, in: 'query', schema: stringSchema })),
-      ...headers.map((name) => ({ name, in: 'header', schema: stringSchema })),
+      ...query.map(({ name, schema }) => ({ name, in: 'query', schema })),
+      ...headers.map(({ name, schema }) => ({ name, in: 'header', schema })),
     ],
     ...(requestBody && { requestBody: { required: true, content: toMediaTypes(requestBody) } }),
     ...(writes ? { security: [{ token: [] }] } : {}),

@@ -1,24 +1,37 @@
-import type { DeadJob, Dispatcher, JobStatus, RemoteError } from '../../work/index.js'
-import { parseJobControlOptions } from '../../work/options.js'
+import { checkFlag } from '../../common/options.js'
+import type { DeadJob, DiscardOptions, Dispatcher, JobStatus, RemoteError } from '../../work/index.js'
 import { toNonRetryableError, toHTTPError, HTTPError } from '../errors.js'
-import { parseInteger, type Exchange } from '../exchange.js'
+import type { Exchange } from '../exchange.js'
 import { preview } from '../live/preview.js'
 import { arrayChunks } from '../json-chunks.js'
+import { optionsBody } from '../options-body.js'
+import { booleanParameter, choiceParameter, integerParameter, rawParameter } from '../parameters.js'
 import type { Route } from '../routes.js'
+import { ineffectiveParameter } from '../validation.js'
 import { serializeJobError } from './job-error.js'
 
-const maxPreviewLength = 100_000
 /** Maximum number of dead letters in an unpaginated list. */
 const maxDeadLetters = 100
-const discardSchema = {
-  type: 'object',
-  properties: { name: { type: 'string' }, before: { type: ['string', 'number'] }, dryRun: { type: 'boolean' } },
-  required: ['name'],
-}
-const jobControlSchema = {
-  type: 'object',
-  properties: { isPaused: { type: 'boolean' }, perSecond: { type: ['number', 'null'] } },
-}
+
+const overview = booleanParameter('overview')
+const previewLength = integerParameter('preview', 1, 100_000)
+const jobState = choiceParameter('state', ['waiting', 'delayed', 'running', 'dead', 'finished'])
+const limit = integerParameter('limit', 1, 1_000)
+const from = rawParameter('from')
+const order = choiceParameter('order', ['oldest', 'newest'])
+const bounded = booleanParameter('bounded')
+
+const discardBody = optionsBody<{ name: string } & DiscardOptions>(
+  { name: { type: 'string' }, before: { type: ['string', 'number'] }, dryRun: { type: 'boolean' } },
+  ['name'],
+)
+const retryBody = optionsBody<{ name: string }>({ name: { type: 'string' } }, ['name'])
+const jobControlBody = optionsBody<{ isPaused?: unknown; perSecond?: number | null }>({
+  isPaused: { type: 'boolean' },
+  perSecond: { type: ['number', 'null'] },
+})
+/** On a route that acts on all dead letters, `?token=` could be an attempt to select only one of them. */
+const jobSelection = { query: ['token'] }
 
 /** Routes for the jobs and the dead letters of this peer's queue. */
 export function queueRoutes(work: Dispatcher): Route[] {
@@ -31,9 +44,9 @@ export function queueRoutes(work: Dispatcher): Route[] {
         'Lists the number of waiting, running and dead jobs by name, or an empty list if there is no queue. ' +
         '?overview=true adds workers, the time of the oldest due job, and served names that are idle; large counts ' +
         'may be lower bounds.',
-      query: ['overview'],
+      query: [overview],
       handler: async (exchange) => {
-        const read = () => (exchange.query('overview') === 'true' ? work.overview() : work.queues())
+        const read = () => (exchange.get(overview) ? work.overview() : work.queues())
         await exchange.streamJSON(arrayChunks(work.hasQueue ? await read() : []))
       },
     },
@@ -48,10 +61,10 @@ export function queueRoutes(work: Dispatcher): Route[] {
         "previous page's next cursor, and ?limit= to the page size (default: 100). In a page, ?preview= adds the " +
         'input as text, attempts, worker, and error with its stack. ?order=newest reverses both lists of dead ' +
         'letters. On PostgreSQL, ?state=finished lists recent outcomes.',
-      query: ['preview', 'state', 'limit', 'from', 'order', 'bounded'],
+      query: [previewLength, jobState, limit, from, order, bounded],
       handler: async (exchange) => {
-        const maxLength = parsePreviewLength(exchange)
-        if (exchange.query('state') !== undefined) return exchange.json(200, await listJobs(work, exchange, maxLength))
+        const maxLength = exchange.get(previewLength)
+        if (exchange.get(jobState) !== undefined) return exchange.json(200, await listJobs(work, exchange, maxLength))
         const letters = await listDeadLetters(work, exchange)
         if (letters.length > maxDeadLetters) exchange.response.setHeader('x-telepathine-more', 'true')
         await exchange.streamJSON(
@@ -66,9 +79,10 @@ export function queueRoutes(work: Dispatcher): Route[] {
       summary:
         'Returns the status of a job in the queue: state, attempts, input, and result or error with its stack. ' +
         '?preview=1000 returns the input and result as text, truncated to that many characters.',
-      query: ['preview'],
+      query: [previewLength],
+      ignores: ['headers'],
       handler: async (exchange) => {
-        const maxLength = parsePreviewLength(exchange)
+        const maxLength = exchange.get(previewLength)
         const job = await work.job(exchange.parameter('token'))
         if (job === undefined) throw new HTTPError(404, 'ERR_KEY', 'no job has this token, or its outcome has expired')
         exchange.json(200, toJobRow(job, maxLength))
@@ -81,13 +95,10 @@ export function queueRoutes(work: Dispatcher): Route[] {
       summary:
         'Discards all dead letters for the job name in the body, or only those enqueued before a given time (ISO ' +
         '8601 or Unix milliseconds). With dryRun, only counts them. Returns { count, isCut }.',
-      requestBody: { schema: discardSchema },
+      rejects: jobSelection,
+      requestBody: discardBody,
       handler: async (exchange) => {
-        // Reject a query string, because silently ignoring `?before=` or `?dryRun=` would discard all dead letters.
-        if (exchange.request.url?.includes('?') === true) {
-          throw new HTTPError(400, 'ERR_OPTION', 'the options of /discards must be in the body, got a query string')
-        }
-        const { name, ...options } = ((await exchange.body()) ?? {}) as { name: string }
+        const { name, ...options } = discardBody.read(await exchange.body())
         exchange.json(200, await work.discardAll(name, options))
       },
     },
@@ -99,14 +110,16 @@ export function queueRoutes(work: Dispatcher): Route[] {
         'Pauses, resumes or rate-limits a job name. isPaused sets whether its jobs are paused. perSecond sets how ' +
         'many start per second across all workers; null removes the limit. Omitted fields are unchanged. GET ' +
         '/queues returns both settings.',
-      requestBody: { schema: jobControlSchema },
+      requestBody: jobControlBody,
       responses: { 204: null },
       handler: async (exchange) => {
         const name = exchange.parameter('name')
-        const { isPaused, perSecond } = parseJobControlOptions((await exchange.body()) as object)
-        if (perSecond !== undefined) await work.limit(name, perSecond)
+        const { isPaused = null, perSecond } = jobControlBody.read(await exchange.body())
+        if (isPaused !== null) checkFlag('option isPaused', isPaused)
+        // JSON has no Infinity, so null means no limit.
+        if (perSecond !== undefined) await work.limit(name, perSecond ?? Infinity)
         try {
-          if (isPaused !== undefined) await (isPaused ? work.pause(name) : work.resume(name))
+          if (isPaused !== null) await (isPaused ? work.pause(name) : work.resume(name))
         } catch (error) {
           throw perSecond === undefined ? error : toNonRetryableError(error)
         }
@@ -118,10 +131,11 @@ export function queueRoutes(work: Dispatcher): Route[] {
       path: '/retries',
       writes: true,
       summary: 'Requeues all dead letters for the job name in the body, and returns their count.',
-      requestBody: { schema: { type: 'object', properties: { name: { type: 'string' } }, required: ['name'] } },
+      rejects: jobSelection,
+      requestBody: retryBody,
       responses: { 200: { schema: { type: 'object', properties: { retried: { type: 'integer' } } } } },
       handler: async (exchange) => {
-        const { name } = ((await exchange.body()) ?? {}) as { name: string }
+        const { name } = retryBody.read(await exchange.body())
         exchange.json(200, { retried: await retryAll(work, name) })
       },
     },
@@ -140,31 +154,31 @@ export function queueRoutes(work: Dispatcher): Route[] {
   ]
 }
 
-function parsePreviewLength(exchange: Exchange): number | undefined {
-  const cut = exchange.query('preview')
-  return cut === undefined ? undefined : parseInteger('preview', cut, 1, maxPreviewLength)
-}
-
 async function listJobs(work: Dispatcher, exchange: Exchange, maxLength: number | undefined): Promise<object> {
-  const [state, limit, from, order] = ['state', 'limit', 'from', 'order'].map((name) => exchange.query(name))
+  const state = exchange.get(jobState)
+  if (state === 'finished' && exchange.get(order) === 'oldest') {
+    throw ineffectiveParameter(order, 'with state=finished, which always lists the newest first')
+  }
   const name = exchange.parameter('name')
-  const range = { from, limit: limit === undefined ? undefined : Number(limit) }
+  const range = { from: exchange.get(from), limit: exchange.get(limit) }
   const page = await (state === 'finished'
     ? work.finished(name, range)
     : work.jobs(name, {
         ...range,
-        state: state as 'waiting',
-        order: order as 'oldest' | undefined,
+        state,
+        order: exchange.get(order),
         details: maxLength !== undefined,
-        bounded: exchange.query('bounded') === 'true',
+        bounded: exchange.get(bounded),
       }))
   return { ...page, jobs: page.jobs.map((job) => toJobRow(job, maxLength)) }
 }
 
 /** Reads up to `maxDeadLetters + 1` dead letters. The extra one tells the caller that the list is truncated. */
 async function listDeadLetters(work: Dispatcher, exchange: Exchange): Promise<DeadJob[]> {
-  const order = exchange.query('order') as 'oldest' | undefined
-  return work.hasQueue ? work.dead(exchange.parameter('name'), { large: false, limit: maxDeadLetters + 1, order }) : []
+  const paging = [limit, from].find((each) => exchange.get<unknown>(each) !== undefined)
+  if (paging) throw ineffectiveParameter(paging, 'without state', 'add state=dead to get a page of dead letters')
+  const options = { large: false, limit: maxDeadLetters + 1, order: exchange.get(order) }
+  return work.hasQueue ? work.dead(exchange.parameter('name'), options) : []
 }
 
 function toDeadLetterRow(job: DeadJob, maxLength?: number): object {

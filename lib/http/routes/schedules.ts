@@ -49,6 +49,7 @@ export function scheduleRoutes(work: Dispatcher, maySeeJobs: (request: IncomingM
       path: '/schedules/:name*',
       writes: true,
       summary: "Enqueues a schedule's job now. The response contains the job's token and the URL of its outcome.",
+      rejects: { headers: ['Idempotency-Key'] },
       responses: { 202: {} },
       handler: async (exchange: Exchange) => {
         const token = await work.runSchedule(exchange.parameter('name'))

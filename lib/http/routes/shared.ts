@@ -1,15 +1,17 @@
+import { invalidArgument } from '../../common/arguments.js'
 import type { PeerPort } from '../../peer/port.js'
 import type { SharedMap } from '../../maps/map.js'
 import { SharedRegistry } from '../../maps/shared.js'
 import { HTTPError } from '../errors.js'
 import type { Exchange } from '../exchange.js'
 import { arrayChunks, arrayRecordChunks, objectChunks } from '../json-chunks.js'
+import { timestampParameter } from '../parameters.js'
 import type { Route } from '../routes.js'
-import { parseExpiresAt } from './state.js'
 
 /** Routes for shared maps, presence lists and counters. */
 export function sharedRoutes(port: PeerPort): Route[] {
   const shared = (): SharedRegistry => port.getInstance(SharedRegistry) as SharedRegistry
+  const expiry = timestampParameter('expiresAt', port.clock)
   return [
     {
       method: 'GET',
@@ -46,14 +48,13 @@ export function sharedRoutes(port: PeerPort): Route[] {
       path: '/maps/:map/:key*',
       writes: true,
       summary: 'Sets a key of a shared map to the JSON value in the body. ?expiresAt= is unix time in milliseconds.',
-      query: ['expiresAt'],
+      query: [expiry],
       requestBody: {},
       responses: { 204: null },
       handler: async (exchange) => {
-        const expiresAt = exchange.query('expiresAt')
         const value = await exchange.body()
         const map = shared().map(exchange.parameter('map'))
-        map.set(exchange.parameter('key'), value, expiresAt === undefined ? undefined : parseExpiresAt(expiresAt))
+        map.set(exchange.parameter('key'), value, exchange.get(expiry))
         exchange.empty(204)
       },
     },
@@ -93,11 +94,14 @@ export function sharedRoutes(port: PeerPort): Route[] {
       path: '/counters/:name',
       writes: true,
       summary: 'Adds the number in the body to a shared counter, and returns its value.',
+      rejects: { headers: ['Idempotency-Key'] },
       requestBody: { schema: { type: 'number' } },
       handler: async (exchange) => {
         const amount = await exchange.body()
+        // JSON turns NaN into null, which must not select the default amount.
+        if (typeof amount !== 'number') throw invalidArgument('the body', amount, 'a number', 'ERR_VALUE')
         const counter = shared().counter(exchange.parameter('name'))
-        counter.add(amount as number)
+        counter.add(amount)
         exchange.json(200, { name: counter.name, value: counter.value })
       },
     },

@@ -1,20 +1,24 @@
-import { checkConditions } from '../conditions.js'
+import { checkConditions, writeConditions } from '../conditions.js'
 import { HTTPError } from '../errors.js'
 import type { Exchange } from '../exchange.js'
 import { arrayChunks, objectChunks } from '../json-chunks.js'
+import { rawParameter, stringParameter, timestampParameter } from '../parameters.js'
 import type { Route } from '../routes.js'
 import type { PeerPort } from '../../peer/port.js'
+
+const ownerName = stringParameter('peer')
 
 /** Routes for reading any peer's keys and writing this peer's keys. */
 export function stateRoutes(port: PeerPort): Route[] {
   const { peer } = port
+  const expiry = timestampParameter('expiresAt', port.clock)
   return [
     {
       method: 'GET',
       path: '/state',
       writes: false,
       summary: 'Lists the keys of this peer, or of ?peer=.',
-      query: ['peer'],
+      query: [ownerName],
       handler: (exchange) => {
         const owner = resolveOwner(exchange, port)
         return exchange.streamJSON(objectChunks({ peer: owner }, 'keys', arrayChunks(port.state.walkKeys(owner))))
@@ -25,8 +29,8 @@ export function stateRoutes(port: PeerPort): Route[] {
       path: '/state/:key*',
       writes: false,
       summary: 'Returns a key of this peer, or of ?peer=, with its value, version and expiresAt.',
-      query: ['peer'],
-      headers: ['If-None-Match'],
+      query: [ownerName],
+      headers: [rawParameter('If-None-Match')],
       responses: { 200: {}, 304: null },
       handler: (exchange) => {
         const owner = resolveOwner(exchange, port)
@@ -46,16 +50,15 @@ export function stateRoutes(port: PeerPort): Route[] {
       summary:
         'Sets a key of this peer to the JSON value in the body. ?expiresAt= is unix time in milliseconds. ' +
         'If-None-Match: * sets the key only if it is new, and If-Match only if it is unchanged.',
-      query: ['expiresAt'],
-      headers: ['If-Match', 'If-None-Match'],
+      query: [expiry],
+      headers: writeConditions,
       requestBody: {},
       responses: { 204: null },
       handler: async (exchange) => {
-        const expiresAt = exchange.query('expiresAt')
         const key = exchange.parameter('key')
         const value = await exchange.body()
         checkConditions(exchange, getETag(port, port.name, key))
-        peer.set(key, value, expiresAt === undefined ? undefined : parseExpiresAt(expiresAt))
+        peer.set(key, value, exchange.get(expiry))
         const etag = getETag(port, port.name, key)
         exchange.empty(204, etag === undefined ? {} : { etag })
       },
@@ -65,7 +68,7 @@ export function stateRoutes(port: PeerPort): Route[] {
       path: '/state/:key*',
       writes: true,
       summary: 'Deletes a key of this peer.',
-      headers: ['If-Match'],
+      headers: writeConditions,
       responses: { 204: null },
       handler: (exchange) => {
         const key = exchange.parameter('key')
@@ -86,14 +89,7 @@ function getETag(port: PeerPort, owner: string, key: string): string | undefined
 }
 
 function resolveOwner(exchange: Exchange, port: PeerPort): string {
-  const requested = exchange.query('peer') ?? port.name
+  const requested = exchange.get(ownerName) ?? port.name
   if (requested === port.name || port.state.view.peer(requested)) return requested
   throw new HTTPError(404, 'ERR_ADDRESS', `${port.name} does not know the peer ${JSON.stringify(requested)}`)
-}
-
-/** Parses the `expiresAt` query parameter, which is Unix time in milliseconds. */
-export function parseExpiresAt(text: string): number {
-  const number = text === '' ? NaN : Number(text)
-  if (Number.isFinite(number)) return number
-  throw new HTTPError(400, 'ERR_VALUE', `expiresAt must be unix time in milliseconds, got ${JSON.stringify(text)}`)
 }

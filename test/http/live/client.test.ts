@@ -12,13 +12,15 @@ class FakeSocket extends EventEmitter {
   bufferedAmount = 0
   readonly sent: LiveMessage[] = []
   readonly closed: (number | 'terminated')[] = []
+  reason = ''
   pings = 0
 
   send(text: string): void {
     this.sent.push(JSON.parse(text) as LiveMessage)
   }
 
-  close(code: number): void {
+  close(code: number, reason: string): void {
+    this.reason = reason
     this.closed.push(code)
   }
 
@@ -150,6 +152,24 @@ t.test('a client that does not respond to a ping is disconnected', async (t) => 
   t.strictSame([socket.pings, socket.closed], [2, ['terminated']])
 })
 
+t.test('an unknown or invalid field closes the connection with a reason that fits in a close frame', async (t) => {
+  for (const [fields, reason] of [
+    [{ wants: {} }, /^unknown option wants: the nearest known is want$/],
+    [{ token: 12_345_678 }, /^option token must be a string, got a value of type number$/],
+    [{ want: { key: {} } }, /^unknown option want.key: the nearest known is want.keys$/],
+    [{ want: { keys: ['a'] } }, /^option want.keys must be an object, got an array/],
+    [{ want: { stream: { kind: 'say' } } }, /^unknown option want.stream.kind:/],
+    [{ want: { ['€'.repeat(100)]: 1 } }, /^unknown option want.€{34}$/],
+  ] as const) {
+    const { socket } = clientFor()
+    socket.says({ ...hello, ...fields })
+    t.match(socket, { closed: [LiveCloseCode.badRequest], reason })
+  }
+  const { socket, client } = clientFor()
+  socket.says({ ...hello, token: null, want: null })
+  t.ok(client.isOpen, 'null selects the default')
+})
+
 t.test('invalid messages close the connection', async (t) => {
   const keys = (value: unknown) => ({ type: 'want', want: { keys: value } })
   const stream = (value: unknown) => ({ type: 'want', want: { stream: value } })
@@ -186,6 +206,7 @@ t.test('invalid messages close the connection', async (t) => {
   t.strictSame([socket.sent, socket.closed.length], [[], 1], 'messages after the close are ignored')
   const well = clientFor()
   well.socket.says(hello)
-  for (const said of [keys(null), keys({}), stream({ kinds: [] }), stream(null)]) well.socket.says(said)
+  for (const said of [keys(null), keys({}), keys({ text: null }), stream({ kinds: [] }), stream(null)])
+    well.socket.says(said)
   t.strictSame(well.socket.closed, [])
 })

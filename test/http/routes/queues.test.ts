@@ -22,9 +22,9 @@ t.test('jobs are listed by name and state, with pagination', async (t) => {
   t.match(await list('state=delayed'), { jobs: [{ token: later, dueAt: Number }] })
   t.match(await ask(peer, '/queues/a/b?state=waiting'), { status: 401 }, 'keys and progress need the token')
   for (const [query, message] of [
-    ['state=done', /^state must be waiting, delayed, running, dead, got "done"$/],
-    ['state=dead&limit=0', /^limit must be an integer from 1 to 1000, got 0$/],
-    ['state=dead&from=[]', /^from must be the next cursor from a previous page of dead jobs, got "\[\]"$/],
+    ['state=done', /^state must be waiting, delayed, running, dead, finished, got "done"$/],
+    ['state=dead&limit=0', /^limit must be an integer from 1 to 1000, got "0"$/],
+    ['state=dead&from=[]', /^option from must be the next cursor from a previous page of dead jobs, got "\[\]"$/],
   ] as const)
     t.match(await list(query), { error: { code: 'ERR_OPTION', message } })
 })
@@ -72,10 +72,10 @@ t.test('a job name can be paused, resumed and rate-limited, even before it has j
   t.match(await change({ perSecond: null }), { status: 204 })
   t.strictSame(await list(), [])
   for (const [json, message] of [
-    [{ isPaused: 1, perSecond: 7 }, /^isPaused must be true or false, got 1$/],
+    [{ isPaused: 1, perSecond: 7 }, /^option isPaused must be true or false, got 1$/],
     [{ isPaused: true, perSecond: 0 }, /^perSecond must be a number of at least 0.001, or Infinity, got 0$/],
     [{ paused: true }, /^unknown option paused: the nearest known is isPaused$/],
-    [5, /must be an object, got 5$/],
+    [5, /must be an object, got 5: known options are isPaused, perSecond$/],
   ] as const)
     t.match(await change(json), { status: 400, json: { error: { code: 'ERR_OPTION', message } } })
   t.strictSame(await list(), [], 'a rejected change has no effect')
@@ -134,7 +134,8 @@ long('POST /retries retries each dead letter of a job name once, even if it fail
   await failed()
   t.strictSame(new Set(runs.values()), new Set([2]))
   t.match(await retry({ name: 'other' }), { json: { retried: 0 } })
-  for (const body of [{}, null, 3]) t.match(await retry(body), { status: 400, json: { error: { code: 'ERR_KEY' } } })
+  for (const body of [{}, null, { name: 3 }])
+    t.match(await retry(body), { status: 400, json: { error: { code: 'ERR_KEY' } } })
 })
 
 t.test('the job status and /discards routes require the token, and invalid requests discard nothing', async (t) => {

@@ -40,7 +40,7 @@ function routes({ all }: RouteTable): string[] {
     .filter(({ path }) => !path.startsWith('/dashboard/'))
     .map(({ method, path, query = [], headers = [] }) => {
       const names = [...path.matchAll(/:(\w+)/g)].map(([, name]) => `${name}: string`)
-      const more = [...query, ...headers].map((name) => `${/^\w+$/.test(name) ? name : `'${name}'`}?: string`)
+      const more = [...query, ...headers].map(({ name }) => `${/^\w+$/.test(name) ? name : `'${name}'`}?: string`)
       const members = [...names, ...more].join('; ')
       return `  '${method} ${path.replaceAll(/:(\w+)\*?/g, '{$1}')}'?: ${members === '' ? '{}' : `{ ${members} }`}`
     })
