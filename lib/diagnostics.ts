@@ -4,6 +4,7 @@
  * @packageDocumentation
  */
 import { channel, type Channel, tracingChannel, type TracingChannel } from 'node:diagnostics_channel'
+import { checkChoice, checkFunction } from './common/options.js'
 
 /**
  * Maps the name of each `node:diagnostics_channel` channel used by this library to its message type. When a
@@ -292,8 +293,12 @@ export const traces: {
  * Subscribes to a diagnostics channel. This is a typed version of `subscribe` from `node:diagnostics_channel`.
  *
  * @returns A function that unsubscribes the listener.
+ * @throws A `TelepathineError` with code `ERR_OPTION` if the name isn't in {@link channels}, or the listener isn't a
+ *   function.
  */
 export function subscribe<N extends Name>(name: N, listener: (message: DiagnosticMessages[N]) => void): () => void {
+  checkChoice('name', name, Object.keys(channels))
+  checkFunction('listener', listener)
   const onMessage = (message: unknown): void => listener(message as DiagnosticMessages[N])
   channels[name].subscribe(onMessage)
   return () => channels[name].unsubscribe(onMessage)

@@ -121,3 +121,8 @@ t.test('reports when backpressure starts and ends', async (t) => {
   await sim.run(60_000)
   t.same(states.at(-1), { self: peer?.name, state: 'drained' })
 })
+
+t.test("subscribe() rejects an unknown channel and a listener that isn't a function", async (t) => {
+  t.throws(() => subscribe('peer:start' as Name, () => undefined), { code: 'ERR_OPTION', message: /^name must be/ })
+  t.throws(() => subscribe('telepathine:peer:start', undefined as never), { code: 'ERR_OPTION' })
+})

@@ -39,6 +39,7 @@ export interface PushOptions {
   /**
    * How to select agents: `least_loaded` (the default), `all`, `random`, `rr` (round-robin per route) or a custom
    * function. `least_loaded` prefers the agent with the lowest status, and breaks ties by fewest pending requests.
+   * A function can't be combined with `target`.
    */
   selector?: SelectorName | Selector | undefined
   /** Restricts the request to the agent with this identity. */
@@ -51,7 +52,8 @@ export interface PushOptions {
   offlineFailsafe?: boolean | undefined
   /**
    * Whether to send the request through the queue, so that it survives if the mapper or agent crashes. Any agent that
-   * serves the route and uses the same queue can pick it up. Requires a queue. Default: the mapper's setting.
+   * serves the route and uses the same queue can pick it up. Requires a queue, and can't be combined with `target`,
+   * `tags`, `intermediate_handler`, the `all` selector or a selector function. Default: the mapper's setting.
    */
   persistent?: boolean | undefined
   /**

@@ -2,6 +2,8 @@ import { invalidArgument } from '../common/arguments.js'
 import { outsideRequest } from '../common/async/context.js'
 import { decodeValue, encodeValue } from '../common/codec/values.js'
 import { disposable } from '../common/disposable.js'
+import { checkNoExtraArguments } from '../common/extra-arguments.js'
+import { checkFunction } from '../common/options.js'
 import { Topics } from '../peer/events/topics.js'
 import { type PeerPort, getPeerPort } from '../peer/port.js'
 import type { Telepathine } from '../telepathine.js'
@@ -44,7 +46,9 @@ export interface PubSub {
  *
  * @throws A `TelepathineError` with code `ERR_OPTION` if `peer` isn't a `Telepathine` instance.
  */
-export function pubsub(peer: Telepathine): PubSub {
+export function pubsub(peer: Telepathine): PubSub
+export function pubsub(peer: Telepathine, ...extra: unknown[]): PubSub {
+  checkNoExtraArguments('pubsub(peer)', extra)
   const port = getPeerPort(peer)
   return port.getOrCreate(pubsub, () => createPubSub(port))
 }
@@ -61,9 +65,10 @@ function createPubSub(port: PeerPort): PubSub {
     for (const listener of Array.from(gapListeners)) if (gapListeners.has(listener)) listener()
   })
   return {
-    subscribe(channel, listener) {
+    subscribe(channel, listener, ...extra: unknown[]) {
+      checkNoExtraArguments('subscribe(channel, listener)', extra)
       checkChannel(channel)
-      checkListener(listener)
+      checkFunction('listener', listener)
       const deliver = (message: unknown, event: string): void => {
         // Compare the name exactly, because `hear` and `Topics` treat `*` as a wildcard.
         if (event === channel) call(listener, channel, message, channel)
@@ -77,7 +82,8 @@ function createPubSub(port: PeerPort): PubSub {
         offRemote()
       })
     },
-    async publish(channel, message) {
+    async publish(channel, message, ...extra: unknown[]) {
+      checkNoExtraArguments('publish(channel, message)', extra, 'send a single message, and await the result')
       checkChannel(channel)
       port.peer.say(channel, message, { newcomers: false })
       const own = subscribers.find(channel)
@@ -88,7 +94,7 @@ function createPubSub(port: PeerPort): PubSub {
       })
     },
     onGap(listener) {
-      checkListener(listener)
+      checkFunction('listener', listener)
       const notify = (): void => call(listener, 'gap')
       gapListeners.add(notify)
       return disposable(() => void gapListeners.delete(notify))
@@ -99,8 +105,4 @@ function createPubSub(port: PeerPort): PubSub {
 function checkChannel(channel: unknown): void {
   if (typeof channel === 'string' && channel !== '') return
   throw invalidArgument('channel', channel, 'a non-empty string', 'ERR_KEY')
-}
-
-function checkListener(listener: unknown): void {
-  if (typeof listener !== 'function') throw invalidArgument('listener', listener, 'a function')
 }

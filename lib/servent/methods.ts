@@ -1,4 +1,5 @@
 import { invalidArgument } from '../common/arguments.js'
+import { checkOptionalFunction } from '../common/extra-arguments.js'
 
 /** An object that maps names to {@link Method} functions or nested method tables. Other values are ignored. */
 export interface MethodTable {
@@ -37,18 +38,29 @@ export class MethodError extends Error {
   }
 }
 
+/** @throws TelepathineError `ERR_KEY` for an invalid method name, `ERR_OPTION` for another invalid argument */
+export function checkInvocation(method: unknown, params: unknown, callback: unknown): void {
+  checkName('method', method)
+  if (!Array.isArray(params ?? [])) throw invalidArgument('params', params, 'an array')
+  checkOptionalFunction('callback', callback)
+}
+
+/** @throws TelepathineError `ERR_KEY` */
+export function checkName(label: string, name: unknown): void {
+  if (typeof name !== 'string' || name === '') throw invalidArgument(label, name, 'a non-empty string', 'ERR_KEY')
+}
+
 /** Stores exposed methods by their full dotted name. */
 export class MethodRegistry<Method extends (...params: never[]) => unknown> {
   readonly #methods = new Map<string, Method>()
 
   /** @throws TelepathineError `ERR_KEY` for an invalid name, `ERR_OPTION` for a value that cannot be invoked */
   expose(name: string, value: Method | MethodTable): void {
-    if (typeof name !== 'string' || name === '') {
-      throw invalidArgument('name', name, 'a non-empty string', 'ERR_KEY')
-    }
-    if (typeof value === 'function') this.#methods.set(name, value)
-    else if (typeof value === 'object' && value !== null) this.#exposeTable(name, value, [])
-    else throw invalidArgument(name, value, 'a function or an object')
+    checkName('name', name)
+    const methods = [...findMethods(name, value, [])]
+    if (methods.length === 0)
+      throw invalidArgument(name, value, 'a function, or an object with functions as own properties')
+    for (const [path, method] of methods) this.#methods.set(path, method as Method)
   }
 
   find(name: string): Method | undefined {
@@ -58,19 +70,15 @@ export class MethodRegistry<Method extends (...params: never[]) => unknown> {
   names(): string[] {
     return [...this.#methods.keys()]
   }
+}
 
-  /**
-   * Exposes the functions in a table and its nested tables.
-   *
-   * @param parents the enclosing tables, used to detect circular references
-   */
-  #exposeTable(prefix: string, table: MethodTable, parents: readonly MethodTable[]): void {
-    if (parents.includes(table)) return
-    for (const [name, value] of Object.entries(table)) {
-      if (typeof value === 'function') this.#methods.set(`${prefix}.${name}`, value as Method)
-      else if (typeof value === 'object' && value !== null) {
-        this.#exposeTable(`${prefix}.${name}`, value as MethodTable, [...parents, table])
-      }
-    }
-  }
+/**
+ * Yields a function, or the functions in a table and its nested tables, each with its dotted name.
+ *
+ * @param parents the enclosing tables, used to detect circular references
+ */
+function* findMethods(path: string, value: unknown, parents: readonly object[]): Generator<[string, unknown]> {
+  if (typeof value === 'function') yield [path, value]
+  if (typeof value !== 'object' || value === null || parents.includes(value)) return
+  for (const [name, each] of Object.entries(value)) yield* findMethods(`${path}.${name}`, each, [...parents, value])
 }

@@ -3,7 +3,8 @@
  * They share a file because they reference each other.
  */
 import { EventEmitter } from 'node:events'
-import { methodErrorCodes, MethodRegistry, type MethodTable } from './methods.js'
+import { invalidArgument } from '../common/arguments.js'
+import { checkInvocation, methodErrorCodes, MethodRegistry, type MethodTable } from './methods.js'
 import { snapshot } from './snapshot.js'
 
 /** A method that other servents can invoke. It responds through `this`, as in `this.set('key', value).send()`. */
@@ -80,16 +81,24 @@ export class Peer extends EventEmitter {
    * Invokes a method exposed by the remote servent. Invoke `list` to get the names of all available methods.
    *
    * @param callback Called once with `(error, result, id)`. If you pass a callback, the promise never rejects.
+   * @throws A `TelepathineError` with code `ERR_KEY` if the name is invalid, or `ERR_OPTION` if `params` isn't an array
+   *   or `callback` isn't a function.
    * @throws Rejects with a {@link MethodError} if the method fails or doesn't exist (code 32601).
    * @throws Rejects with a `CallError`: `ERR_PEER_LOST` or `ERR_NO_WORKER` if the servent is gone, `ERR_TIMEOUT` if
    *   there is no response within 30 s, or `ERR_VALUE` if the parameters can't be sent.
    */
   invoke<R = Record<string, unknown>>(
     method: string,
-    params: readonly unknown[] = [],
+    params?: readonly unknown[],
     callback?: InvokeCallback<R>,
   ): Promise<R> {
-    return this.#deps.invoke(this, method, params, callback as InvokeCallback | undefined) as Promise<R>
+    checkInvocation(method, params, callback)
+    return this.#deps.invoke(
+      this,
+      method,
+      params ?? [],
+      (callback ?? undefined) as InvokeCallback | undefined,
+    ) as Promise<R>
   }
 
   /**
@@ -144,6 +153,8 @@ export class Reply {
 
   /** Sets a property on the result object. */
   set(key: string, value: unknown): this {
+    if (typeof key !== 'string' && typeof key !== 'number')
+      throw invalidArgument('key', key, "a string, as in send('result', value)", 'ERR_KEY')
     this.#result.set(key, value)
     return this
   }
@@ -164,7 +175,7 @@ export class Reply {
    * @throws An `Error` if a response has already been sent.
    */
   send(key?: string, value?: unknown): this {
-    if (key !== undefined) this.set(key, value)
+    if (key !== undefined && key !== null) this.set(key, value)
     this.#markSent()
     this.#deps.resolve(snapshot(Object.fromEntries(this.#result)))
     return this
@@ -176,13 +187,13 @@ export class Reply {
   }
 
   /**
-   * Responds with an error instead of a result.
+   * Responds with an error instead of a result. `code` defaults to 1000.
    *
    * @throws An `Error` if a response has already been sent.
    */
-  error(message: string, code: string | number = 1_000): this {
+  error(message: string, code?: string | number): this {
     this.#markSent()
-    this.#deps.reject(Object.assign(new Error(message), { code }))
+    this.#deps.reject(Object.assign(new Error(message), { code: code ?? 1_000 }))
     return this
   }
 

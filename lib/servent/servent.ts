@@ -2,11 +2,13 @@ import { EventEmitter } from 'node:events'
 import { outsideRequest } from '../common/async/context.js'
 import { toError } from '../common/thrown.js'
 import { createDebug } from '../common/debug.js'
-import { describeValue, redactedError } from '../common/arguments.js'
+import { describeValue, invalidArgument, redactedError } from '../common/arguments.js'
+import { checkNoExtraArguments, checkOptionalFunction } from '../common/extra-arguments.js'
+import { isOptionsObject, unlessSignal } from '../common/options.js'
 import { systemClock } from '../common/time/clock.js'
 import { TelepathineError } from '../common/errors.js'
 import { parseSeed } from '../host/seed-addresses.js'
-import { parseAddress, parsePort } from '../net/address/address.js'
+import { formatAddress, parseAddress, parseHost, parsePort } from '../net/address/address.js'
 import { checkOptions } from '../peer/option-checks.js'
 import type { TelepathineOptions } from '../peer/options.js'
 import { getPeerPort } from '../peer/port.js'
@@ -17,14 +19,13 @@ import { encodeEvent } from './event.js'
 import { invoke, serveInvocation } from './invocation.js'
 import type { NodeOutcome } from './job.js'
 import { type MeshHandlers, ServentMesh } from './mesh.js'
-import { MethodRegistry, type MethodTable } from './methods.js'
+import { checkInvocation, MethodRegistry, type MethodTable } from './methods.js'
 import type { InvokeCallback, Method, Peer, PeerDeps, Reply } from './peer.js'
 import { callSafely, emitSafely } from './safely.js'
 import { localSnapshot, snapshot } from './snapshot.js'
 import type { ServentAddress, ServentEvents, ServentOptions } from './types.js'
 import { createUid } from './uid.js'
 import { runLocally, Worker, type WorkerFunction } from './worker.js'
-import { omitUndefined } from '../common/options.js'
 
 const log = createDebug('telepathine:servent')
 
@@ -68,16 +69,22 @@ export class Servent extends EventEmitter {
    * @throws A `TelepathineError` with code `ERR_OPTION` or `ERR_ADDRESS` if an option is invalid, as with
    *   {@link Telepathine}.
    */
-  constructor({ peer, ...rest }: ServentOptions = {}) {
+  constructor(options?: ServentOptions) {
     super()
-    const options = omitUndefined(rest)
-    if (peer !== undefined && Object.keys(options).length > 0) {
-      const others = Object.keys(options).join(', ')
-      throw redactedError('ERR_OPTION', `peer must be the only option, got ${others} as well`)
-    }
+    if (!isOptionsObject(options ?? {}) || options instanceof Telepathine)
+      throw invalidArgument('options', options, 'an object (pass a port to listen(), and a peer as { peer })')
+    const { peer, ...rest } = options ?? {}
     checkOptions(rest)
-    this.#options = options
-    this.#userPeer = peer
+    if (peer !== undefined && peer !== null) {
+      getPeerPort(peer)
+      const others = Object.entries(rest).flatMap(([name, value]) =>
+        value === undefined || value === null ? [] : name,
+      )
+      if (others.length > 0)
+        throw redactedError('ERR_OPTION', `peer must be the only option, got ${others.join(', ')} as well`)
+    }
+    this.#options = rest
+    this.#userPeer = peer ?? undefined
     this.#meshHandlers = this.#createMeshHandlers()
   }
 
@@ -113,15 +120,13 @@ export class Servent extends EventEmitter {
    *   `ERR_ADDRESS`.
    */
   listen(port?: number | string, callback?: () => unknown): this
-  listen(port: number | string = 0, host?: string | (() => unknown), callback?: () => unknown): this {
+  listen(port?: number | string, host?: string | (() => unknown), callback?: () => unknown): this {
     if (typeof host === 'function') return this.listen(port, undefined, host)
+    const onListening = checkOptionalFunction('callback', callback)
     if (this.#mesh !== undefined) throw new TelepathineError('ERR_BUSY', 'already listening; call close() first')
-    const given = this.#userPeer
-    if (given !== undefined && ![0, given.port].includes(parsePort(port))) {
-      throw redactedError('ERR_PORT', `port must match the peer's port, ${given.port}, got ${port}`)
-    }
-    const mesh = new ServentMesh(given ?? this.#createTelepathine(port, host), this.#meshHandlers)
-    if (callback !== undefined) this.once('listening', callback)
+    const telepathine = this.#getOrCreateTelepathine(parsePort(port ?? 0), host ?? undefined)
+    const mesh = new ServentMesh(telepathine, this.#meshHandlers)
+    if (onListening !== undefined) this.once('listening', onListening)
     this.#mesh = mesh
     this.#startPromise = this.#start(mesh)
     return this
@@ -135,8 +140,10 @@ export class Servent extends EventEmitter {
    * @param host The other servent's host. Default: `127.0.0.1`.
    * @throws A `TelepathineError` with code `ERR_ADDRESS`.
    */
-  connect(port: number | string, host = '127.0.0.1'): this {
-    this.addPeer(host.includes(':') ? `[${host.replace(/^\[|\]$/g, '')}]:${port}` : `${host}:${port}`)
+  connect(port: number | string, host?: string): this
+  connect(port: number | string, host?: string, ...extra: unknown[]): this {
+    checkNoExtraArguments('connect(port, host)', extra, 'listen for the peer event instead')
+    this.addPeer(formatAddress(parseHost(host ?? '127.0.0.1'), port as number))
     return this
   }
 
@@ -164,6 +171,7 @@ export class Servent extends EventEmitter {
    * @returns `false` if there is no peer with the given ID.
    */
   removePeer(id: string): boolean {
+    if (typeof id !== 'string') throw invalidArgument('id', id, "a string, such as a peer's id property")
     const peer = this.#mesh?.peers.find((each) => each.id === id)
     if (peer === undefined) return false
     this.#mesh?.remove(peer)
@@ -183,17 +191,20 @@ export class Servent extends EventEmitter {
    *
    * Once closed, the servent emits `close`, calls `callback` and resolves the promise. You can then call `listen`
    * again.
+   *
+   * @throws A `TelepathineError` with code `ERR_OPTION` if `callback` isn't a function. The servent stays open.
    */
   close(callback?: () => unknown): Promise<void> {
+    const onClosed = checkOptionalFunction('callback', unlessSignal(callback))
     this.#startPromise = undefined
     if (this.#mesh !== undefined) this.#closePromise = this.#close(this.#mesh)
-    if (callback !== undefined) void this.#closePromise.then(() => this.#callSafely(callback))
+    if (onClosed !== undefined) void this.#closePromise.then(() => this.#callSafely(onClosed))
     return this.#closePromise
   }
 
   /** Alias for {@link Servent.close}. */
-  destroy(): Promise<void> {
-    return this.close()
+  destroy(callback?: () => unknown): Promise<void> {
+    return this.close(callback)
   }
 
   /** Calls {@link Servent.close}, to support `await using`. */
@@ -233,7 +244,7 @@ export class Servent extends EventEmitter {
       runOnAllNodes: (jobWorker, params, ttlMs, onOutcome) => this.#runJob(jobWorker, params, ttlMs, onOutcome),
       onError: (error) => this.#reportError(error),
     })
-    if (work === undefined) return worker
+    if (work === undefined || work === null) return worker
     if (this.#workers.has(name)) {
       throw new TelepathineError(
         'ERR_BUSY',
@@ -257,9 +268,10 @@ export class Servent extends EventEmitter {
   }
 
   /** Invokes a method on all peers, and calls `callback` once per peer. Returns the number of peers. */
-  broadcastInvoke(method: string, params: readonly unknown[] = [], callback: InvokeCallback = () => undefined): number {
+  broadcastInvoke(method: string, params?: readonly unknown[], callback?: InvokeCallback): number {
+    checkInvocation(method, params, callback)
     const peers = this.#mesh?.peers ?? []
-    for (const peer of peers) void peer.invoke(method, params, callback)
+    for (const peer of peers) void peer.invoke(method, params, callback ?? (() => undefined))
     return peers.length
   }
 
@@ -279,7 +291,16 @@ export class Servent extends EventEmitter {
     return super.once(event, listener as (...values: unknown[]) => void)
   }
 
-  #createTelepathine(port: number | string, host: string | undefined): Telepathine {
+  #getOrCreateTelepathine(port: number, host: string | undefined): Telepathine {
+    const given = this.#userPeer
+    if (given !== undefined) {
+      const own = parseAddress(given.name, 0).host
+      if (port !== 0 && port !== given.port)
+        throw redactedError('ERR_PORT', `port must match the peer's port, ${given.port}, got ${port}`)
+      if (host !== undefined && parseHost(host) !== own)
+        throw invalidArgument('host', host, `omitted or the peer's address, ${own}`, 'ERR_ADDRESS')
+      return given
+    }
     const options = host === undefined ? this.#options : { ...this.#options, address: host }
     const telepathine = new Telepathine(port, [...this.#seeds], options)
     // Until the servent is listening, errors are reported through the rejection of `ready()` instead.

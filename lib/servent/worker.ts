@@ -1,10 +1,12 @@
 import { refSystemTimers } from '../common/async/timers.js'
 import { raceTimeout } from '../common/async/wait.js'
 import { toError } from '../common/thrown.js'
-import { describeValue, isThenable, invalidArgument } from '../common/arguments.js'
+import { describeValue, isThenable } from '../common/arguments.js'
+import { checkOptionalFunction } from '../common/extra-arguments.js'
 import { warnOnce } from '../common/warnings.js'
 import type { Missing } from '../work/index.js'
 import { Job, type NodeOutcome } from './job.js'
+import { checkName } from './methods.js'
 import { callSafely } from './safely.js'
 import { localSnapshot } from './snapshot.js'
 
@@ -44,14 +46,9 @@ export class Worker<A extends readonly unknown[] = unknown[], T = unknown> {
 
   /** @internal */
   constructor(name: string, work: WorkerFunction<A, T> | undefined, deps: WorkerDeps) {
-    if (typeof name !== 'string' || name === '') {
-      throw invalidArgument('name', name, 'a non-empty string', 'ERR_KEY')
-    }
-    if (work !== undefined && typeof work !== 'function') {
-      throw invalidArgument('work', work, 'a function')
-    }
+    checkName('name', name)
     this.name = name
-    this.#workFunction = work
+    this.#workFunction = checkOptionalFunction('work', work)
     this.#deps = deps
   }
 
@@ -65,7 +62,7 @@ export class Worker<A extends readonly unknown[] = unknown[], T = unknown> {
         this.#deps.runOnAllNodes(this as unknown as Worker, params, ttlMs, onOutcome),
       onError: (error) => this.#deps.onError(error),
     })
-    prepare?.(job)
+    checkOptionalFunction('prepare', prepare)?.(job)
     return job
   }
 

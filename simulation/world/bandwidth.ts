@@ -1,5 +1,3 @@
-import { describeValue } from '../../lib/common/arguments.js'
-
 /** A machine's bandwidth limits in bytes per second, including headers. Omitted or `undefined` limits are unchanged. */
 export interface Bandwidth {
   /** The limit on the machine's total outbound traffic, in bytes per second. Default: `Infinity`. */
@@ -41,16 +39,6 @@ export class Bottleneck {
     this.#datagramsBusyUntilUs = Math.max(nowUs, this.#datagramsBusyUntilUs) + us
     return this.#datagramsBusyUntilUs - nowUs
   }
-}
-
-/** @throws RangeError if a limit is less than 1, or isn't a number */
-export function checkBandwidth(bandwidth: Bandwidth): Bandwidth {
-  for (const name of ['sendBytesPerSecond', 'receiveBytesPerSecond'] as const) {
-    const value = bandwidth[name]
-    if (value === undefined || (typeof value === 'number' && value >= 1)) continue
-    throw new RangeError(`${name} must be a number of at least 1, or Infinity, got ${describeValue(value)}`)
-  }
-  return bandwidth
 }
 
 /** Creates a bottleneck for a limit, or returns undefined if the limit is Infinity. */

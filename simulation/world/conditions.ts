@@ -1,4 +1,6 @@
-import { describeValue } from '../../lib/common/arguments.js'
+import { invalidArgument } from '../../lib/common/arguments.js'
+import { checkFlag, numberFrom, type OptionChecks } from '../../lib/common/options.js'
+import { checkDuration } from '../../lib/common/time/times.js'
 
 /** The network conditions in one direction of a link between two machines. */
 export interface Conditions {
@@ -44,24 +46,27 @@ export const localNetwork: Conditions = {
   streams: true,
 }
 
-/**
- * Returns the conditions if they are valid.
- *
- * @throws RangeError if a condition is out of range
- */
-export function checkConditions(conditions: Conditions): Conditions {
-  for (const chance of ['loss', 'duplication', 'reordering', 'corruption'] as const) {
-    const value = conditions[chance]
-    if (!(value >= 0 && value <= 1)) throw new RangeError(`${chance} must be from 0 to 1, got ${describeValue(value)}`)
-  }
-  const [min, max] = conditions.latencyMs
-  if (!(min >= 0 && max >= min && max < Infinity)) {
-    const got = `[${describeValue(min)}, ${describeValue(max)}]`
-    throw new RangeError(`latencyMs must be [min, max] with 0 <= min <= max, got ${got}`)
-  }
-  const { mtu = Infinity } = conditions
-  if (mtu !== Infinity && !(Number.isInteger(mtu) && mtu >= minMtu)) {
-    throw new RangeError(`mtu must be an integer of at least ${minMtu}, or Infinity, got ${describeValue(mtu)}`)
-  }
-  return conditions
+/** The check for each condition. */
+export const conditionChecks: OptionChecks<Conditions> = {
+  loss: numberFrom(0, 1),
+  latencyMs: checkLatency,
+  duplication: numberFrom(0, 1),
+  reordering: numberFrom(0, 1),
+  corruption: numberFrom(0, 1),
+  mtu: checkMtu,
+  datagrams: checkFlag,
+  streams: checkFlag,
+}
+
+function checkLatency(name: string, range: unknown): Conditions['latencyMs'] {
+  if (!Array.isArray(range) || range.length !== 2) throw invalidArgument(name, range, '[min, max] in milliseconds')
+  const min = checkDuration(`${name}[0]`, range[0])
+  const max = checkDuration(`${name}[1]`, range[1])
+  if (max >= min && max < Infinity) return [min, max]
+  throw invalidArgument(`${name}[1]`, max, `finite and at least ${min}`)
+}
+
+function checkMtu(name: string, mtu: unknown): number {
+  if (typeof mtu === 'number' && mtu >= minMtu && Math.floor(mtu) === mtu) return mtu
+  throw invalidArgument(name, mtu, `an integer of at least ${minMtu}, or Infinity`)
 }

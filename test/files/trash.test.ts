@@ -160,7 +160,15 @@ for (const Kind of [FileOutput, FileSync]) {
   })
 
   t.test(`${Kind.name} rejects an invalid trash option`, async (t) => {
-    for (const trash of ['folder', null, 0, { maxAge: 1 }, { maxAgeMS: 30 }, { maxSize: '1GB' }]) {
+    for (const trash of [
+      'folder',
+      [],
+      0,
+      { maxAgeMS: Date.now() },
+      { maxAge: 1 },
+      { maxAgeMS: 30 },
+      { maxSize: '1GB' },
+    ]) {
       t.throws(() => new Kind(new Peers().add('a').peer, 'x', { trash: trash as never }), {
         code: 'ERR_OPTION',
         message: /trash/,

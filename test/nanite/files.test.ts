@@ -120,8 +120,15 @@ t.test('broadcast_file() and subscribe_to_files() reject invalid arguments', asy
   await t.rejects(sender.broadcast_file('file', { nonsense: 1 } as object), { code: 'ERR_OPTION' })
   t.throws(() => reader.subscribe_to_files('global', true), { code: 'ERR_OPTION', message: /^file_root must be / })
   t.throws(() => reader.subscribe_to_files('global', false, 5 as never), { code: 'ERR_OPTION' })
-  reader.subscribe_to_files()
-  t.throws(() => reader.subscribe_to_files(), { code: 'ERR_BUSY' })
+  for (const timeout of ['5000', -1, Date.now()])
+    await t.rejects(sender.broadcast_file('file', { timeout } as object), { message: /^option timeout must be/ })
+  await t.rejects(sender.broadcast_file(undefined as never), { code: 'ERR_OPTION', message: /^path must be/ })
+  const read = (): void => undefined
+  for (const write of [read, 'false'])
+    t.throws(() => sender.subscribe_to_files('global', write as never), { message: /^write must be true or false/ })
+  t.throws(() => reader.subscribe_to_files(), { code: 'ERR_OPTION', message: /^reader must be a function/ })
+  reader.subscribe_to_files(null as never, null as never, read)
+  t.throws(() => reader.subscribe_to_files('global', false, read), { code: 'ERR_BUSY' })
   await subscribed(a, 'global', 1)
   t.strictSame((await sender.broadcast_file('file')).missing, [{ agent: b.name, reason: 'ERR_TOO_LARGE' }])
   await reader.stop()
@@ -195,4 +202,15 @@ t.test('a file with mode 600 is written with the same mode on the subscriber', {
   await subscribed(a, 'global', 1)
   await new Agent(a, { file_root: from }).broadcast_file('key')
   t.equal((await stat(join(to, 'key'))).mode & 0o777, 0o600)
+})
+
+t.test('a meta value of null arrives as null', async (t) => {
+  const [peer] = (await peers(t, 1)) as [Telepathine]
+  const file_root = await folder(t)
+  await writeFile(join(file_root, 'file'), '12345')
+  const agent = new Agent(peer, { file_root })
+  const received: unknown[] = []
+  agent.subscribe_to_files('global', false, (_data, _destination, meta) => received.push(meta))
+  await agent.broadcast_file('file', { meta: null })
+  t.strictSame(received, [null])
 })

@@ -1,6 +1,7 @@
 import t from 'tap'
 import { Agent, Mapper } from '../../lib/nanite/index.js'
 import { parseAgentOptions, parseMapperOptions, parseRequestArguments } from '../../lib/nanite/options.js'
+import { openQueue } from '../../lib/work/index.js'
 import { Simulation } from '../../simulation/index.js'
 import { Mock, SimulatedAgents } from './fixtures/simulated-agents.js'
 
@@ -50,6 +51,7 @@ const wrong: readonly object[] = [
   { tags: [5] },
   { prefetch: 0 },
   { file_root: 5 },
+  { file_root: '' },
   { max_file_bytes: -1 },
   { nonsense: 1 },
 ]
@@ -64,6 +66,8 @@ for (const options of [
   { offline_failsafe: 1 },
   { offline_redelivery_frequency: -1 },
   { timeout: -1 },
+  { timeout: '5000' },
+  { timeout: 1_800_000_000_000 },
   { callbacks: { register: 5 } },
   { callbacks: { other: () => undefined } },
   { callbacks: 5 },
@@ -84,6 +88,7 @@ for (const how of [
   { tags: { some: [] } },
   { timeout: NaN },
   { intermediate_handler: 5 },
+  { intermediate_handler: [] },
   { intermediate_handler: { a: 5 } },
   { nonsense: 1 },
 ]) {
@@ -123,4 +128,47 @@ t.test('an agent rejects an invalid status_proc, tag, security policy or grace o
     t.throws(() => agent?.register_security(none as never), { code: 'ERR_OPTION' })
   }
   t.throws(() => agent?.stop({ grace: -1 }), { code: 'ERR_OPTION' })
+})
+
+t.test('rejects arguments and options that a request or push would ignore, and sends nothing', async (t) => {
+  const cluster = await SimulatedAgents.of(1, undefined, { queue: await openQueue('memory:') })
+  const { mapper } = cluster
+  const [route, target, callback] = ['/mock/list', cluster.name(0), (): undefined => undefined]
+  const cases: [method: 'request' | 'push', args: unknown[], message: RegExp][] = [
+    ['request', [callback, { timeout: 5 }], /extra argument, an object/],
+    ['request', ['all', { timeout: 5 }, callback], /extra argument, an object/],
+    ['push', ['all', callback], /extra argument, a function/],
+    ['push', [{ target, selector: callback }], /selector has no effect with target/],
+    ['push', [{ persistent: true, selector: 'all' }], /selector has no effect for a persistent request/],
+    ['push', [{ persistent: true, selector: callback }], /selector has no effect for a persistent request/],
+    ['request', [{ persistent: true, intermediate_handler: callback }], /intermediateHandler has no effect/],
+    ['push', [async () => target], /result of a selector must be .*, got an instance of Promise/],
+  ]
+  for (const [method, args, message] of cases)
+    t.throws(() => Reflect.apply(mapper[method], mapper, [route, '', ...args]), { code: 'ERR_OPTION', message })
+  t.equal(mapper.pending, 0)
+  t.equal(mapper.push(route, '', { target, selector: 'rr' }), true, 'a built-in selector agrees with the target')
+})
+
+t.test('null selects the default', async (t) => {
+  const cluster = await SimulatedAgents.of(1)
+  const none = null as never
+  t.strictSame(parseAgentOptions({ ping_time: none, tags: none, file_root: none }), parseAgentOptions(none))
+  t.strictSame(parseMapperOptions({ timeout: none, callbacks: none }), parseMapperOptions(none))
+  t.equal(cluster.mapper.agents(none).length, 1)
+  t.type(cluster.mapper.request('/mock/list', '', none, none), 'string')
+  cluster.agent(0).status_proc = none
+  t.equal(cluster.agent(0).status_proc, undefined)
+})
+
+t.test('stop() rejects a wrong argument before anything stops, and works as a signal listener', async (t) => {
+  const cluster = await SimulatedAgents.of(1)
+  const layers = [cluster.agent(0), cluster.mapper]
+  for (const layer of layers)
+    for (const options of [20_000, { graceMS: 20_000 }, { grace: '20000' }, { grace: Date.now() }, () => undefined])
+      t.throws(() => layer.stop(options as never), { code: 'ERR_OPTION' })
+  t.strictSame((await cluster.answer('/mock/list')).results, { [cluster.name(0)]: [1, 2, 3] })
+  const stopped = layers.map((layer) => Reflect.apply(layer.stop, layer, ['SIGTERM', 15]) as Promise<void>)
+  await Promise.all([...stopped, cluster.sim.run(5_000)])
+  t.throws(() => cluster.mapper.push('/mock/list'), { code: 'ERR_STOPPED' })
 })

@@ -2,6 +2,7 @@ import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
 import { checkConfig, defaultConfig, readConfig } from '../../lib/netcluster/config.js'
+import { captureWarnings } from '../fixtures/warnings.js'
 import { socketFolder } from './fixtures/channels.js'
 
 t.test('missing settings get the defaults of the original netcluster package', async (t) => {
@@ -41,12 +42,15 @@ const wrong: [config: unknown, message: RegExp][] = [
   [{ channels: { control: {} }, addr: '10.0.0.1' }, /addr must be an IPv4 multicast address, .*, got "10\.0\.0\.1"/],
   [{ channels: { control: {} }, port: ':4454' }, /port must be an integer from 1 to 65535, got ":4454"/],
   [{ channels: { control: {} }, dumpnet: 1 }, /dumpnet must be true or false, got 1/],
-  [{ channels: { control: {}, A: { propagatetochannels: null } } }, /propagatetochannels must be .*, got null/],
   [{ channels: { control: {} }, seeds: '10.0.0.1:1' }, /seeds must be a list of at most 1000 .*, got "10\.0\.0\.1:1"/],
   [{ channels: { control: {} }, seeds: ['a:1', 'nowhere'] }, /seeds must be .* host:port addresses, got "nowhere"/],
-  [{ channels: { control: {} }, seeds: null }, /seeds must be a list .*, got null/],
+  [{ channels: { control: {} }, addr: ['224.0.0.1'] }, /addr must be .*, got an array/],
+  [Promise.resolve(defaultConfig), /^configuration must be an object .*, got an instance of Promise/],
   [{ channels: { control: {} }, listen: '0.0.0.0:0' }, /listen must be .* can reach, got "0\.0\.0\.0:0"/],
-  [{ channels: { control: {} }, network: [] }, /configuration: network must be a string of 16.*, got a list of 0/],
+  [
+    { channels: { control: {} }, network: [] },
+    /configuration: option network must be a string of 16.*, got a list of 0/,
+  ],
   [{ channels: { control: {} }, listen: '10.0.0.1' }, /listen must be a host:port address .*, got "10\.0\.0\.1"/],
   [{ channels: { control: {} }, conecttonet: true }, /conecttonet: the nearest known is connecttonet/],
   [JSON.parse('{"channels":{"control":{}},"__proto__":1}'), /unknown option __proto__/],
@@ -60,7 +64,7 @@ for (const [config, message] of wrong) {
 
 t.test("the error for an invalid network key doesn't reveal the key", async (t) => {
   for (const network of [['secret', 7], 'secret', ['secret of 17 chars', 'secret']]) {
-    const message = /^configuration: network (?!.*secret)must be a string of 16 characters or more.*, got /
+    const message = /^configuration: option network (?!.*secret)must be a string of 16 characters or more.*, got /
     t.throws(() => checkConfig({ channels: { control: {} }, network }), { code: 'ERR_OPTION', message })
   }
 })
@@ -87,4 +91,14 @@ t.test('reports the line and column of a syntax error', async (t) => {
   await writeFile(path, '{\n  "addr": nothing\n}')
   await t.rejects(readConfig(path), { code: 'ERR_OPTION', message: /config\.json: .*2:\d+/ })
   await t.rejects(readConfig(`${path}.gone`), { code: 'ENOENT' })
+})
+
+t.test('null selects the default', async (t) => {
+  const config = { channels: { control: { propagatetochannels: null } }, seeds: null, network: null, port: null }
+  t.strictSame(checkConfig(config), checkConfig({ channels: { control: {} } }))
+})
+
+t.test('accepts network settings without a warning while connecttonet is false', async (t) => {
+  const network = { addr: '224.0.0.0', port: 4454, seeds: ['127.0.0.1:1'], cluster: 'a', network: 'k'.repeat(16) }
+  t.strictSame(await captureWarnings(() => checkConfig({ ...defaultConfig, ...network })), [])
 })

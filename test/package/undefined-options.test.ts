@@ -49,8 +49,9 @@ const readers: Readonly<Record<string, (options: object) => unknown>> = {
   WaitOptions: work.parseWaitOptions,
   DeadOptions: work.parseDeadLetterOptions,
   QueueFaults: checkFaults,
-  'FileInputOptions FileOutputOptions FileSyncOptions': (options) =>
-    resolveFileConfig(options, Object.keys(options) as never[]),
+  FileInputOptions: (options) => resolveFileConfig('FileInput', 'a', options),
+  FileOutputOptions: (options) => resolveFileConfig('FileOutput', 'a', options),
+  FileSyncOptions: (options) => resolveFileConfig('FileSync', 'a', options),
   AgentOptions: parseAgentOptions,
   MapperOptions: parseMapperOptions,
   'RequestOptions PushOptions': (options) => parseRequestOptions(options, 'request', parseMapperOptions({})),

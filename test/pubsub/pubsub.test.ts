@@ -151,3 +151,17 @@ for (const absence of ['pause', 'partition']) {
     })
   }
 }
+
+t.test("rejects other libraries' trailing arguments, and works as the callback of an array method", async (t) => {
+  const { sim, a, b } = await cluster()
+  const messages = messagesOf(b, 'c')
+  const channels = pubsub(a)
+  const publish: (...args: unknown[]) => Promise<void> = channels.publish.bind(channels, 'c')
+  const error = { code: 'ERR_OPTION', message: /extra argument/ }
+  for (const extra of [2, { ttl: 5 }, () => undefined]) await t.rejects(publish(1, extra), error)
+  t.throws(() => Reflect.apply(channels.subscribe, channels, ['c', () => undefined, true]), error)
+  t.throws(() => Reflect.apply(pubsub, undefined, [a, { prefix: 'shop:' }]), error)
+  t.equal([a].map(pubsub)[0], channels)
+  await Promise.all([...['x', 'y'].map(publish), sim.run(1_000)])
+  t.strictSame(messages, ['x', 'y'])
+})

@@ -1,5 +1,6 @@
 import t from 'tap'
 import { MethodError, type Peer, Servent } from '../../lib/servent/index.js'
+import { serveInvocation } from '../../lib/servent/invocation.js'
 import { Dispatcher } from '../../lib/work/index.js'
 import { Nodes } from './fixtures/nodes.js'
 
@@ -62,8 +63,6 @@ t.test('invoke() fails with an error code if the method fails or is unknown, or 
     ['fails', [], 32601, 'Method not found.'],
     ['toString', [], 32601, 'Method not found.'],
     ['__proto__', [], 32601, 'Method not found.'],
-    ['fails.coded', { no: 'list' }, 32602, 'Invalid params.'],
-    [7 as never, [], 32600, 'Invalid Request'],
   ]
   for (const [method, params, code, message] of expected) {
     const [answers, callback] = collect()
@@ -247,4 +246,32 @@ t.test("a peer isn't treated as a servent if it publishes an invalid ID or doesn
     await nodes.sim.run(100)
     t.strictSame(nodes.counts(), [1, 1])
   }
+})
+
+t.test('a malformed invocation from the network gets a JSON-RPC error', async (t) => {
+  const deps = { methods: [], peer: undefined, broadcast: () => 0, onError: () => undefined }
+  await t.rejects(serveInvocation(['id', 7, []], deps), { code: 32600, message: 'Invalid Request' })
+  await t.rejects(serveInvocation(['id', 'list', { no: 'list' }], deps), { code: 32602, message: 'Invalid params.' })
+})
+
+t.test('rejects invalid arguments before invoking or exposing a method, and accepts null', async (t) => {
+  const { nodes, peer } = await pair()
+  const servent = nodes.servent(0)
+  const cases: [args: unknown[], code: string][] = [
+    [[7], 'ERR_KEY'],
+    [['list', () => undefined], 'ERR_OPTION'],
+    [['list', 'text'], 'ERR_OPTION'],
+    [['list', [], { timeout: 5 }], 'ERR_OPTION'],
+  ]
+  for (const [args, code] of cases) {
+    t.throws(() => Reflect.apply(peer.invoke, peer, args), { code })
+    t.throws(() => Reflect.apply(servent.broadcastInvoke, servent, args), { code })
+  }
+  for (const table of [Promise.resolve({}), new Map(), { version: 1 }])
+    t.throws(() => servent.expose('none', table as never), { code: 'ERR_OPTION', message: /functions as own prop/ })
+  nodes.servent(1).expose('object', function () {
+    this.send({ total: 1 } as never)
+  })
+  const rejected = t.rejects(peer.invoke('object', null as never, null as never), { code: 'ERR_KEY' })
+  await Promise.all([rejected, nodes.sim.run(50)])
 })

@@ -587,3 +587,37 @@ function hostAndPort(name: string): { host: string; port: number } {
   const at = name.lastIndexOf(':')
   return { host: name.slice(0, at), port: Number(name.slice(at + 1)) }
 }
+
+t.test('rejects a wrong argument before it listens, connects or closes', async (t) => {
+  const sim = new Simulation({ peers: 1 })
+  const [peer] = sim.peers
+  for (const options of [8888, true, [], peer, Promise.resolve({}), { peer: {} }])
+    t.throws(() => new Servent(options as never), { code: 'ERR_OPTION' })
+  const servent = new Servent({ peer, network: null as never })
+  const rejects = (method: keyof Servent, args: unknown[], code = 'ERR_OPTION'): unknown =>
+    t.throws(() => Reflect.apply(servent[method] as () => unknown, servent, args), { code }, String(method))
+  rejects('listen', [0, undefined, 511])
+  rejects('listen', [0, '192.0.2.1'], 'ERR_ADDRESS')
+  rejects('connect', ['localhost', 8888], 'ERR_ADDRESS')
+  rejects('connect', [8888, never], 'ERR_ADDRESS')
+  rejects('connect', [8888, 'localhost', never])
+  rejects('removePeer', [{ id: 'a' }])
+  t.throws(() => servent.createWorker('echo', null as never).distribute(5 as never), { code: 'ERR_OPTION' })
+  await sim.run(100)
+  t.notOk(servent.listening)
+  servent.listen(null as never, null as never, null as never)
+  await sim.run(100)
+  for (const method of ['close', 'destroy'] as const)
+    for (const wrong of [5_000, { grace: 5 }]) rejects(method, [wrong])
+  t.ok(servent.listening)
+})
+
+t.test('close() works as a signal listener, and destroy() calls its callback', async (t) => {
+  const nodes = await Nodes.of(2)
+  const [first, second] = nodes.servents as [Servent, Servent]
+  const events: unknown[] = []
+  first.on('error', (error) => events.push(error))
+  const closed = [first.close('SIGTERM' as never), second.destroy(() => events.push('destroyed'))]
+  await Promise.all([...closed, nodes.sim.run(15_000)])
+  t.strictSame([first.listening, events], [false, ['destroyed']])
+})

@@ -189,9 +189,47 @@ t.test('rejects overlapping run() calls and invalid arguments', async (t) => {
   const running = sim.run(10)
   await t.rejects(sim.run(10), { message: /already running/ })
   await running
-  await t.rejects(sim.run(-1), RangeError)
-  t.throws(() => new Simulation({ peers: 0 }), RangeError)
   t.throws(() => sim.crash(7), { message: 'index must be an integer from 0 to 1, got 7' })
+  for (const settings of [3, { peers: 0 }, { peer: 3 }, { loss: '0.1' }, { latencyMs: 50 }, { options: 5 }])
+    t.throws(() => new Simulation(settings as never), { code: 'ERR_OPTION' }, JSON.stringify(settings))
+})
+
+t.test('a call with a wrong argument throws, and leaves the run unchanged', async (t) => {
+  const [sim, control] = [new Simulation({ peers: 3 }), new Simulation({ peers: 3 })]
+  for (const each of [sim, control]) {
+    await each.run(1_000)
+    each.partition([0])
+  }
+  const { network } = sim
+  const rejects = (target: object, method: string, ...args: unknown[]): unknown =>
+    t.throws(() => Reflect.apply(Reflect.get(target, method), target, args), { code: 'ERR_OPTION' }, method)
+  for (const ms of ['1000', NaN, null, undefined, new Date(), sim.now() + 1_000]) {
+    rejects(sim, 'pause', 0, ms)
+    rejects(sim, 'skewClock', 0, ms)
+    rejects(network, 'clog', 1, 2, ms)
+    rejects(network, 'set', { latencyMs: [0, ms] })
+  }
+  for (const groups of [
+    [0, 1],
+    [[[0], [1]]],
+    [[1], [7]],
+    [
+      [0, 1],
+      [1, 2],
+    ],
+  ])
+    rejects(sim, 'partition', ...groups)
+  for (const changes of [0.5, { loss: 20 }, { latencyMs: [2, 1] }, { streams: 'false' }, { mtu: 5 }, { latency: 5 }])
+    rejects(network, 'link', 1, 2, changes)
+  rejects(sim, 'crash', 0, true)
+  rejects(sim, 'crash', 0, { silent: 'false' })
+  rejects(sim, 'heal', 0, 1)
+  rejects(sim, 'add', { preset: 'wan' })
+  rejects(sim, 'restart', 0, 1)
+  for (const ms of [-1, '1000', null, Infinity, sim.now() + 1_000])
+    await t.rejects(sim.run(ms as number), { code: 'ERR_OPTION' })
+  for (const each of [sim, control]) await each.run(10_000)
+  t.equal(sim.trace, control.trace)
 })
 
 long('the same seed produces the same run, even in another process', async (t) => {

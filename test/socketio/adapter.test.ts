@@ -20,8 +20,7 @@ t.test('the key, streamName and channelPrefix options isolate applications', asy
   t.strictSame(await counts({ key: 'chat' }, { name: 'chat' }, { key: 'admin' }), [2, 2, 1])
   t.strictSame(await counts({ streamName: 'a' }, { channelPrefix: 'b' }), [1, 1])
   t.strictSame(await counts({}, { key: 'socket.io' }, { key: 'shop', name: '' }), [3, 3, 3])
-  const warnings = await captureWarnings(() => counts({ key: {} as string }))
-  t.match(warnings, [/option key must be a string/])
+  t.strictSame(await counts({ name: null as never, key: 'mail' }, { name: 'mail' }), [2, 2])
 })
 
 t.test('in a cluster of two servers', async (t) => {

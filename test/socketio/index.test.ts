@@ -360,7 +360,21 @@ t.test("socket.emitWithAck() on a local socket isn't forwarded to other servers"
 
 t.test('createAdapter() rejects invalid arguments', async (t) => {
   t.throws(() => createAdapter({} as Telepathine), { code: 'ERR_OPTION' })
-  t.throws(() => createAdapter(new Telepathine(0), { name: 1 as unknown as string }), { code: 'ERR_OPTION' })
+  const peer = new Telepathine(0)
+  const cases = [
+    [{ name: 1 }],
+    [{ key: {} }],
+    [{ key: false }],
+    [{ requestsTimeout: 5 }],
+    ['chat'],
+    [null, { key: 'a' }],
+  ]
+  for (const args of cases)
+    t.throws(
+      () => Reflect.apply(createAdapter, undefined, [peer, ...args]),
+      { code: 'ERR_OPTION' },
+      JSON.stringify(args),
+    )
 })
 
 t.test('a server that stops right after a burst of packets still delivers all of them', async (t) => {

@@ -7,7 +7,7 @@ import type { Deliverable, How, PushOptions, RequestOptions } from '../types.js'
 export interface ActorHost {
   readonly mapper: {
     request(type: string, payload: unknown, how: How<RequestOptions> | undefined, callback?: Callback): string | false
-    push(type: string, payload: unknown, how?: How<PushOptions>): boolean | 'offline'
+    push(type: string, ...given: readonly unknown[]): boolean | 'offline'
   }
 }
 
@@ -82,8 +82,9 @@ export class Actor {
   }
 
   /** Sends a fire-and-forget request to other actors. See {@link Mapper.push}. */
-  push(type: string, payload: unknown = '', how?: How<PushOptions>): boolean | 'offline' {
-    return getActorHost(this).mapper.push(type, payload, how)
+  push(type: string, payload?: unknown, how?: How<PushOptions>): boolean | 'offline'
+  push(type: string, ...given: readonly unknown[]): boolean | 'offline' {
+    return getActorHost(this).mapper.push(type, ...given)
   }
 }
 

@@ -1,9 +1,9 @@
 import { invalidArgument } from '../../common/arguments.js'
 import { TelepathineError } from '../../common/errors.js'
+import { checkStringArray } from '../../common/options.js'
 import { Actor, isActor, type ActorClass } from './actor.js'
 import { checkPrefix, defaultPrefix, toRoute } from '../names.js'
 import type { Deliverable, ExceptionHandler } from '../types.js'
-import { warnOnce } from '../../common/warnings.js'
 
 /** An actor method that can be called through a route. */
 export interface Action {
@@ -36,9 +36,12 @@ export class ActorRoutes {
   register(actor: unknown, prefix?: string): void {
     if (!isActor(actor)) throw invalidArgument('actor', actor, 'an instance of a class that extends Actor')
     const { name } = actor.constructor
-    if (prefix === undefined && name === '') {
+    if (!prefix && name === '') {
       throw new TelepathineError('ERR_KEY', 'prefix must be given for an actor whose class has no name')
     }
+    const { on_exception: handler } = actor.constructor as unknown as ActorClass
+    if (handler !== undefined && handler !== null && getExceptionHandler(actor) === undefined)
+      throw invalidArgument(`on_exception of ${name}`, handler, 'a function or the name of one of its methods')
     this.#actionsByPrefix.set(checkPrefix(prefix ?? defaultPrefix(name)), collectActions(actor))
   }
 
@@ -67,24 +70,18 @@ export function getExceptionHandler(actor: Actor): ExceptionHandler | undefined 
   return typeof handler === 'function' ? (handler as ExceptionHandler) : undefined
 }
 
-/**
- * Returns an actor's exposed actions. Names in `expose` that aren't its methods are ignored, with a process warning.
- */
+/** Returns an actor's exposed actions. */
 function collectActions(actor: Actor): ReadonlyMap<string, Action> {
-  const { name, expose = [] } = actor.constructor as unknown as ActorClass
-  const methods: unknown = typeof expose === 'string' ? [expose] : expose
-  if (!Array.isArray(methods)) throw invalidArgument(`expose of ${name}`, expose, 'an array of method names')
-  const actions = new Map<string, Action>()
-  for (const method of methods.map(String)) {
+  const { name, expose } = actor.constructor as unknown as ActorClass
+  if (expose === undefined && Array.isArray(methodsOf(actor)['expose']))
+    throw new TelepathineError('ERR_OPTION', `expose of ${name} is an instance field: declare it as static expose`)
+  const methods = checkStringArray(`expose of ${name}`, typeof expose === 'string' ? [expose] : (expose ?? []))
+  for (const method of methods) {
     const run: unknown = methodsOf(actor)[method]
-    const isOwn = typeof run === 'function' && run !== methodsOf(Actor.prototype)[method]
-    if (isOwn && !method.includes('/')) actions.set(method, { actor, method })
-    else {
-      const cause = `${name} exposes ${JSON.stringify(method)}, which is not one of its methods; it is ignored`
-      warnOnce(cause, cause)
-    }
+    if (typeof run !== 'function' || run === methodsOf(Actor.prototype)[method] || method.includes('/'))
+      throw invalidArgument(`each name in expose of ${name}`, method, 'one of its methods')
   }
-  return actions
+  return new Map(methods.map((method) => [method, { actor, method }]))
 }
 
 function methodsOf(actor: Actor): Readonly<Record<string, Method | undefined>> {

@@ -1,3 +1,4 @@
+import { invalidArgument, isThenable } from '../../common/arguments.js'
 import type { Random } from '../../common/pure/random.js'
 import { choose, type Policy } from '../../work/routing/selection.js'
 import type { KnownAgent } from './agent-registry.js'
@@ -49,6 +50,7 @@ export class AgentSelector {
  */
 function applySelector(selector: Selector, type: string, candidates: readonly KnownAgent[]): readonly KnownAgent[] {
   const result = selector([...candidates], type) ?? []
+  if (isThenable(result)) throw invalidArgument('the result of a selector', result, 'agents or their identities')
   const chosen: readonly unknown[] = Array.isArray(result) ? result : [result]
   const names = new Set(chosen.map((each) => (typeof each === 'string' ? each : (each as Candidate | null)?.identity)))
   return candidates.filter(({ identity }) => names.has(identity))

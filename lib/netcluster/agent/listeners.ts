@@ -1,4 +1,4 @@
-import { invalidArgument } from '../../common/arguments.js'
+import { checkFunction } from '../../common/options.js'
 import { dropOldest } from '../../common/pure/bounded.js'
 import type { NCPacket } from '../packet.js'
 import { eventMatcher, type Matcher } from '../pattern.js'
@@ -24,9 +24,7 @@ export class PatternListeners {
   /** @throws TelepathineError `ERR_KEY` for an invalid pattern, `ERR_OPTION` for an invalid listener */
   add(pattern: string | RegExp, listener: NCListener, { once = false } = {}): void {
     const matches = eventMatcher(pattern)
-    if (typeof listener !== 'function') {
-      throw invalidArgument('listener', listener, 'a function')
-    }
+    checkFunction('listener', listener)
     this.#setEntries([...this.#entries, { pattern, listener, matches, once }])
   }
 

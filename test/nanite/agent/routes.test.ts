@@ -43,21 +43,27 @@ t.test('registering an actor replaces an earlier one with the same prefix', asyn
   t.equal(routes.find('/foo')?.actor, other)
 })
 
-t.test("warns about and ignores exposed names that aren't valid methods", async (t) => {
-  class Wrong extends Actor {
-    static expose = ['nothing', 'text', 'request', 'a/b', 'right', '__proto__']
+t.test("rejects an actor whose expose or on_exception doesn't name its methods, and registers nothing", async (t) => {
+  class Base extends Actor {
     text = 'no method'
     'a/b'(): void {}
     right(): void {}
   }
-  const warnings = t.capture(process, 'emitWarning')
   const routes = new ActorRoutes()
-  routes.register(new Wrong())
+  const create = (statics: object): Actor => new (Object.assign(class Wrong extends Base {}, statics))()
+  for (const name of ['nothing', 'text', 'request', 'a/b', '__proto__']) {
+    const message = `each name in expose of Wrong must be one of its methods, got "${name}"`
+    t.throws(() => routes.register(create({ expose: ['right', name] })), { code: 'ERR_OPTION', message })
+  }
+  for (const on_exception of ['nothing', 5]) {
+    const actor = create({ expose: ['right'], on_exception })
+    t.throws(() => routes.register(actor), { code: 'ERR_OPTION', message: /^on_exception of Wrong must be/ })
+  }
+  const withoutStatic = Object.assign(create({}), { expose: ['right'] })
+  t.throws(() => routes.register(withoutStatic), { code: 'ERR_OPTION', message: /static expose/ })
+  t.strictSame(routes.services, [])
+  routes.register(create({ expose: ['right'], on_exception: null }), null as never)
   t.strictSame(routes.services, ['/wrong/right'])
-  t.strictSame(
-    warnings().map(({ args: [text] }) => /exposes "(.*?)"/.exec(String(text))?.[1]),
-    ['nothing', 'text', 'request', 'a/b', '__proto__'],
-  )
 })
 
 t.test('rejects a non-actor, an empty prefix and an invalid expose list', async (t) => {
@@ -71,7 +77,7 @@ t.test('rejects a non-actor, an empty prefix and an invalid expose list', async 
   class Odd extends Foo {
     static override expose = 5
   }
-  const message = 'expose of Odd must be an array of method names, got 5'
+  const message = 'expose of Odd must be an array of strings, got 5'
   t.throws(() => routes.register(new Odd()), { code: 'ERR_OPTION', message })
   class One extends Foo {
     static override expose = 'bar'

@@ -108,14 +108,14 @@ t.test('payloads and results can be any serializable value', async (t) => {
   t.strictSame(job.missing, [{ agent: name, reason: 'ERR_VALUE' }])
 })
 
-t.test('an offline_failsafe request times out, and warns if it used the default timeout', async (t) => {
+t.test('an offline_failsafe request reports its timeout only through its callback', async (t) => {
   const cluster = await SimulatedAgents.of(0, undefined, { offline_failsafe: true, timeout: 300 })
   const short = cluster.ask('/nobody/knows')
   const usual = cluster.ask('/nobody/knows', '', { offline_failsafe: true }, new Mapper(cluster.peer(0)))
   await cluster.sim.run(310)
   t.strictSame(short.outcomes[0]?.job.missing, [{ agent: '', reason: 'ERR_TIMEOUT' }])
   t.strictSame(usual.outcomes, [])
-  t.match(await captureWarnings(() => cluster.sim.run(30_000)), [/timeout: 0/])
+  t.strictSame(await captureWarnings(() => cluster.sim.run(30_000)), [])
   t.strictSame(usual.outcomes[0]?.job.missing, [{ agent: '', reason: 'ERR_TIMEOUT' }])
 })
 

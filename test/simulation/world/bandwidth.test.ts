@@ -174,15 +174,14 @@ t.test('rejects invalid limits and peer indexes without changing anything', asyn
   for (const [value, shown] of [
     [0, '0'],
     [NaN, 'NaN'],
-    [null, 'null'],
     ['1000', '"1000"'],
   ] as const) {
-    t.throws(
-      () => network.throttle(0, { sendBytesPerSecond: rate, receiveBytesPerSecond: value as number }),
-      new RangeError(`receiveBytesPerSecond must be a number of at least 1, or Infinity, got ${shown}`),
-    )
+    t.throws(() => network.throttle(0, { sendBytesPerSecond: rate, receiveBytesPerSecond: value as number }), {
+      code: 'ERR_OPTION',
+      message: `option receiveBytesPerSecond must be a number from 1 to Infinity, got ${shown}`,
+    })
   }
-  t.throws(() => network.throttle(0, { sendBytesPerSecond: -1 }), { message: /^sendBytesPerSecond must be/ })
+  t.throws(() => network.throttle(0, { sendBytesPerSecond: -1 }), { message: /^option sendBytesPerSecond must be/ })
   t.throws(() => network.throttle(3, {}), { message: 'index must be an integer from 0 to 2, got 3' })
   sendSegments(a, b, 10)
   world.run(1_000)
