@@ -1,5 +1,4 @@
 import t from 'tap'
-import { captureWarnings } from '../../fixtures/warnings.js'
 import { hosts, type TestHost } from '../fixtures/wire.js'
 
 /** Creates three connected hosts with no latency between them. A segment of 1,400 bytes takes 10 ms at {@link rate}. */
@@ -162,13 +161,6 @@ t.test('the receiver reports progress while a slow frame is arriving', async (t)
   t.strictSame(progress(), ['none', 'none'])
 })
 
-t.test('an unknown option causes a warning', async (t) => {
-  const { network } = connected()
-  t.strictSame(await captureWarnings(() => network.throttle(0, { send: 1 } as object)), [
-    'network.throttle() ignores the unknown option send: the nearest known is sendBytesPerSecond',
-  ])
-})
-
 t.test('rejects invalid limits and peer indexes without changing anything', async (t) => {
   const { world, network, a, b } = connected()
   for (const [value, shown] of [
@@ -182,6 +174,7 @@ t.test('rejects invalid limits and peer indexes without changing anything', asyn
     })
   }
   t.throws(() => network.throttle(0, { sendBytesPerSecond: -1 }), { message: /^option sendBytesPerSecond must be/ })
+  t.throws(() => network.throttle(0, { send: 1 } as object), { message: /^unknown option send: / })
   t.throws(() => network.throttle(3, {}), { message: 'index must be an integer from 0 to 2, got 3' })
   sendSegments(a, b, 10)
   world.run(1_000)

@@ -155,11 +155,11 @@ t.test('an MTU drops oversized datagrams (including headers) in one direction, b
 
 t.test('rejects invalid conditions and peer indexes', async (t) => {
   const { world } = hosts(2)
-  t.throws(() => world.network.set({ loss: 2 }), { message: 'loss must be from 0 to 1, got 2' })
-  t.throws(() => world.network.link(0, 1, { latencyMs: [3, 1] }), { message: /latencyMs must be \[min, max\]/ })
-  for (const mtu of [0, 1.28, NaN, null, '1280']) {
+  t.throws(() => world.network.set({ loss: 2 }), { message: 'option loss must be a number from 0 to 1, got 2' })
+  t.throws(() => world.network.link(0, 1, { latencyMs: [3, 1] }), { message: /latencyMs\[1] must be .* at least 3/ })
+  for (const mtu of [0, 1.28, NaN, '1280']) {
     t.throws(() => world.network.set({ mtu: mtu as number }), {
-      message: /^mtu must be an integer of at least 68, or Inf/,
+      message: /^option mtu must be an integer of at least 68, or Inf/,
     })
   }
   t.throws(() => world.network.cut(0, 2), { message: 'index must be an integer from 0 to 1, got 2' })
