@@ -1,4 +1,5 @@
 import { readFile } from 'node:fs/promises'
+import { resolve } from 'node:path'
 import { createDebug } from '../common/debug.js'
 import { channels } from '../diagnostics.js'
 import { parseAddress } from '../net/address/address.js'
@@ -30,12 +31,12 @@ export class Snapshot {
    * @param onError called when a write fails; consecutive identical errors are reported only once
    */
   constructor(path: string, clock: Clock, current: () => SnapshotContent, onError: (error: Error) => void) {
-    this.#path = path
+    this.#path = resolve(path)
     const text = (): string => {
       const { incarnation, peers } = current()
       return JSON.stringify({ ...currentFormat('snapshot'), incarnation, peers: peers.slice(0, maxStoredPeers) })
     }
-    this.#file = new StoredFile({ kind: 'snapshot', path, text, onError, clock })
+    this.#file = new StoredFile({ kind: 'snapshot', path: this.#path, text, onError, clock })
   }
 
   /**

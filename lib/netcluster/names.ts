@@ -1,6 +1,7 @@
 import { createHash } from 'node:crypto'
 import { tmpdir, userInfo } from 'node:os'
 import { join, resolve } from 'node:path'
+import { checkPath } from '../common/disk/paths.js'
 import { redactedError } from '../common/arguments.js'
 
 /** The channel on which agents send requests to their server. */
@@ -26,7 +27,7 @@ export function isWellFormedString(value: unknown): value is string {
 /** Returns the default socket directory, which doesn't require any privileges. */
 export function defaultSocketDir(): string {
   const runtime = process.env['XDG_RUNTIME_DIR']
-  if (runtime !== undefined && runtime !== '') return join(runtime, 'netcluster')
+  if (runtime !== undefined && runtime !== '') return join(checkPath('XDG_RUNTIME_DIR', runtime), 'netcluster')
   // Prefer the user ID, because users in containers often have no name.
   return join(tmpdir(), `netcluster-${process.getuid?.() ?? userInfo().username}`)
 }

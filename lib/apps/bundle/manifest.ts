@@ -48,7 +48,7 @@ const signaturePrefix = 'telepathine app manifest 1\n'
  * @throws TelepathineError `ERR_OPTION` if the key isn't an Ed25519 key
  */
 export function signManifest(manifest: Manifest, privateKey: string): SignedManifest {
-  const key = readKey(privateKey, createPrivateKey)
+  const key = readKey('privateKey', privateKey, createPrivateKey)
   const text = JSON.stringify(manifest)
   return { text, signature: sign(null, Buffer.from(signaturePrefix + text), key).toString('base64') }
 }
@@ -68,7 +68,7 @@ export class ManifestVerifier {
    * @throws TelepathineError `ERR_OPTION` if any key isn't an Ed25519 key
    */
   constructor(publicKeys: readonly string[], cluster: string) {
-    this.#keys = publicKeys.map((pem) => readKey(pem, createPublicKey))
+    this.#keys = publicKeys.map((pem) => readKey('a deploy key', pem, createPublicKey))
     this.#cluster = cluster
   }
 
@@ -107,6 +107,9 @@ export function deniedError(reason: string): TelepathineError {
   return new TelepathineError('ERR_DENIED', reason)
 }
 
+/** The pattern for the name of an app's directory. */
+export const appDirPattern = /^[\w-][\w.-]{0,99}$/
+
 function parseManifest(text: string): Manifest {
   let value: unknown
   try {
@@ -126,7 +129,7 @@ function parseManifest(text: string): Manifest {
     throw deniedError(`${name} of the manifest must match ${pattern}, got ${describeValue(found)}`)
   }
   return {
-    app: string('app', /^[\w-][\w.-]{0,99}$/),
+    app: string('app', appDirPattern),
     version: integer('version', Number.MAX_SAFE_INTEGER),
     cluster: string('cluster', /^.{1,255}$/su),
     sha256: string('sha256', /^[0-9a-f]{64}$/),
@@ -137,13 +140,29 @@ function parseManifest(text: string): Manifest {
   }
 }
 
-function readKey(pem: string, create: (pem: string) => KeyObject): KeyObject {
+/** @throws TelepathineError `ERR_OPTION` unless the value is an array of PEM-encoded Ed25519 keys */
+export function checkDeployKeys(name: string, value: unknown): readonly string[] {
+  if (!Array.isArray(value)) throw new TelepathineError('ERR_OPTION', `${name} must be an array of public keys`)
+  for (const pem of value) readKey(name, pem, createPublicKey)
+  return value as string[]
+}
+
+/**
+ * Validates a PEM-encoded Ed25519 private key, and returns it in canonical form.
+ *
+ * @throws TelepathineError `ERR_OPTION`
+ */
+export function checkPrivateKey(name: string, value: unknown): string {
+  return readKey(name, value, createPrivateKey).export({ type: 'pkcs8', format: 'pem' }) as string
+}
+
+function readKey(name: string, pem: unknown, create: (pem: string) => KeyObject): KeyObject {
   try {
-    const key = create(normalizePEM(pem))
+    const key = create(normalizePEM(pem as string))
     if (key.asymmetricKeyType === 'ed25519') return key
   } catch {
     // Discard this error, because its message could include the value, which may be a secret.
   }
-  const remedy = 'create one with telepathine keygen --deploy'
-  throw new TelepathineError('ERR_OPTION', `a deploy key must be an Ed25519 key in PEM: ${remedy}`)
+  const rule = `an Ed25519 ${create === createPrivateKey ? 'private' : 'public'} key in PEM`
+  throw new TelepathineError('ERR_OPTION', `${name} must be ${rule}: create one with telepathine keygen --deploy`)
 }

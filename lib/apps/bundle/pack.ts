@@ -6,9 +6,11 @@ import { Transform, type TransformCallback } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { tmpdir } from 'node:os'
 import { createGzip } from 'node:zlib'
-import { markKeyFree } from './key-removal.js'
+import { markKeyFree } from './archive-scan.js'
+import { checkPrivateKey } from './manifest.js'
 import { createKeyScanner } from './secrets.js'
 import { stageApp } from './stage.js'
+import { checkSignal, OptionReader } from '../../common/options.js'
 import { redactError } from '../../common/secrets.js'
 
 /** An app archive created by {@link packApp}. */
@@ -31,6 +33,11 @@ export interface PackedApp {
   [Symbol.asyncDispose](): Promise<void>
 }
 
+const packOptions = new OptionReader<{ signal: AbortSignal; privateKey: string }>({
+  signal: checkSignal,
+  privateKey: checkPrivateKey,
+})
+
 /**
  * Packs an app's directory into an archive, including `node_modules`, without running any of the app's code. Symlinks
  * are replaced by their targets. Identical contents always produce a byte-identical archive.
@@ -38,12 +45,13 @@ export interface PackedApp {
  * Secrets such as `.env`, `.npmrc` and `.git` are excluded. Pass the PEM-encoded signing key as `privateKey` to also
  * exclude files that contain it. If `signal` aborts, any partial output is deleted.
  *
- * @throws Rejects with a `TelepathineError`: `ERR_VALUE` if a file can't be packed, or `ERR_TOO_LARGE`.
+ * @throws Rejects with a `TelepathineError`: `ERR_VALUE` if a file can't be packed, `ERR_TOO_LARGE` or `ERR_OPTION`.
  */
 export async function packApp(
   folder: string,
-  { signal, privateKey }: { readonly signal?: AbortSignal; readonly privateKey?: string } = {},
+  options: { readonly signal?: AbortSignal; readonly privateKey?: string } = {},
 ): Promise<PackedApp> {
+  const { signal, privateKey } = packOptions.read(options)
   const tempDir = await mkdtemp(join(tmpdir(), 'telepathine-app-'))
   const remove = (): Promise<void> => rm(tempDir, { recursive: true, force: true })
   try {

@@ -44,7 +44,7 @@ export function createKeyScanner(privateKey: string): KeyScanner {
         if (at >= offset && needle.equals(data.subarray(at - offset, at - offset + needle.length))) return true
       }
     }
-    return layer < maxGzipDepth && data[0] === 0x1f && data[1] === 0x8b && search(tryGunzip(data), layer + 1)
+    return layer < maxGzipDepth && isGzip(data) && search(tryGunzip(data), layer + 1)
   }
   return (data) => search(data, 0)
 }
@@ -92,8 +92,13 @@ function base64Variants(bytes: Buffer): string[] {
   })
 }
 
+/** Whether gzip data starts at the given offset. */
+export function isGzip(data: Buffer, at = 0): boolean {
+  return data[at] === 0x1f && data[at + 1] === 0x8b
+}
+
 /** Decompresses gzip data. Returns an empty buffer if the data is corrupt or too large. */
-function tryGunzip(data: Buffer): Buffer {
+export function tryGunzip(data: Buffer): Buffer {
   try {
     return gunzipSync(data, { maxOutputLength: maxInflatedBytes, finishFlush: constants.Z_SYNC_FLUSH })
   } catch {

@@ -1,5 +1,6 @@
 import { copyFile, mkdir, readdir, readFile, realpath, stat } from 'node:fs/promises'
 import { basename, dirname, join, posix, sep } from 'node:path'
+import { readTextFile } from '../../common/disk/text-files.js'
 import { TelepathineError } from '../../common/errors.js'
 import { pathError } from '../../files/name.js'
 import { archiveLimits } from './manifest.js'
@@ -179,7 +180,7 @@ async function hoistDependencies(packages: Map<string, string>, app: string): Pr
 
 async function readDeclaredDependencies(dir: string): Promise<string[]> {
   try {
-    const text = (await readFile(join(dir, 'package.json'), 'utf8')).replace(/^\uFEFF/, '')
+    const text = await readTextFile(join(dir, 'package.json'))
     const { dependencies, optionalDependencies, peerDependencies } = JSON.parse(text) as Record<string, object>
     const names = Object.keys({ ...dependencies, ...optionalDependencies, ...peerDependencies })
     return names.filter((name) => /^(@[\w.-]+\/)?[\w-][\w.-]*$/.test(name))

@@ -1,6 +1,6 @@
-import { join as path } from 'node:path'
 import type { Command } from 'commander'
 import { deferred } from '../../common/async/wait.js'
+import { toLiteralPath } from '../../common/disk/paths.js'
 import { addJoinOptions, joinCluster, type JoinOptions } from '../nanite/join.js'
 import { integerInRange, collectRepeatedOption } from '../common/arguments.js'
 import { waitForAbort, exit, listenForSignals, stopPeer } from '../common/shutdown.js'
@@ -47,7 +47,7 @@ async function runAgent(dir: string, options: Options): Promise<void> {
   try {
     const { tag: tags, pingTime, prefetch } = options
     const self = new Agent(peer, {
-      fileRoot: path(dir, 'files'),
+      fileRoot: toLiteralPath(dir, 'files'),
       ...(tags !== undefined && { tags }),
       ...(pingTime !== undefined && { pingTime }),
       ...(prefetch !== undefined && { prefetch }),

@@ -2,6 +2,8 @@ import { existsSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import type { Command } from 'commander'
+import { redactedError } from '../../common/arguments.js'
+import { checkPath } from '../../common/disk/paths.js'
 import { formatExamples } from '../common/peer-command.js'
 
 /** Adds the `backup` command, which copies an embedded queue, even while it is in use. */
@@ -13,13 +15,14 @@ export function backup(program: Command): void {
     .argument('<copy>', 'destination directory (must be new or empty)')
     .addHelpText('after', formatExamples('backup ./queue ./queue-backup'))
     .action(async (from: string, to: string) => {
+      checkPath('copy', to)
       const dir = resolve(from)
       if (!existsSync(join(dir, 'data.mdb'))) {
         const given = from.includes('://') ? `${from}; back up a server with its own tools, such as pg_dump` : dir
-        throw new Error(`queue must be a queue directory, got ${given}`)
+        throw redactedError('ERR_OPTION', `queue must be a queue directory, got ${given}`)
       }
       const { openQueue } = await import('../../work/index.js')
-      const queue = await openQueue(pathToFileURL(dir).href)
+      const queue = await openQueue(`${pathToFileURL(dir).href}/`)
       try {
         await queue.backup(to)
       } finally {

@@ -30,7 +30,10 @@ export function schedules(program: Command): void {
       const { run, pause, resume, remove, json } = options
       const change = (method: 'POST' | 'DELETE', kind: string, name: string): Promise<unknown> =>
         client.request(`/${kind}/${encodeURIComponent(name)}`, { method })
-      if (run !== undefined) return print(((await change('POST', 'schedules', run)) as { token: string }).token)
+      if (run !== undefined) {
+        const { token } = (await change('POST', 'schedules', run)) as { token: string }
+        return json ? printJSON({ token }) : print(token)
+      }
       if (pause !== undefined) return void (await change('POST', 'pauses', pause))
       if (resume !== undefined) return void (await change('DELETE', 'pauses', resume))
       if (remove !== undefined) return void (await change('DELETE', 'schedules', remove))

@@ -8,13 +8,16 @@ import {
   statePath,
 } from '../common/peer-command.js'
 
+/** About 31 years. A larger number is a timestamp rather than a duration. */
+const maxTtlSeconds = 1e9
+
 /** Adds the `set` command, which sets or deletes one of a peer's keys. */
 export function set(program: Command): void {
   peerCommand(program, 'set')
     .description("set or delete one of a peer's replicated keys")
     .argument('<key>', 'key name')
     .argument('[value]', 'new value, parsed as JSON if valid and otherwise stored as text', parseJSONOrString)
-    .option('--ttl <seconds>', 'time until the key expires', integerInRange(1, 2 ** 31))
+    .option('--ttl <seconds>', 'time until the key expires', integerInRange(1, maxTtlSeconds))
     .option('--map <name>', "write to this shared map instead of the peer's own keys")
     .addOption(new Option('--delete', 'delete the key').conflicts('ttl'))
     .addHelpText(

@@ -1,7 +1,8 @@
 import type { Command } from 'commander'
+import { redactedError } from '../../common/arguments.js'
 import { parseAppName, type PeerAddress, integerInRange } from '../common/arguments.js'
 import { type PeerCommandOptions, peerCommand, formatExamples } from '../common/peer-command.js'
-import { printJSON, Progress, warn } from '../common/output.js'
+import { printJSON, Progress } from '../common/output.js'
 import { waitForRollout, createRolloutClient, printRolloutSummary } from '../common/rollout.js'
 import { createInterruptSignal } from '../common/shutdown.js'
 
@@ -25,7 +26,10 @@ export function stop(program: Command): void {
         const { apps } = (await client.request('/apps')) as { apps: readonly { name: string }[] }
         const names = apps.map(({ name }) => name)
         if (!names.includes(app))
-          warn(`${app} is unknown to ${client.name}, which has ${names.join(', ') || 'no apps'}`)
+          throw redactedError(
+            'ERR_KEY',
+            `${app} is unknown to ${client.name}, which has ${names.join(', ') || 'no apps'}`,
+          )
         const { order } = (await client.request(`/apps/${app}`, { method: 'DELETE' })) as { order: string }
         const timeoutMs = options.timeout * 1_000
         const rollout = await waitForRollout(

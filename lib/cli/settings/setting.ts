@@ -7,7 +7,7 @@ export interface Setting {
   readonly value: unknown
   /** Whether the setting takes one value, a list of values, or nested JSON. */
   readonly shape: 'single' | 'list' | 'json'
-  readonly isPath: boolean
+  readonly isDirectory: boolean
 }
 
 /** Returns the strings in a value, which can be a single item or a list. */

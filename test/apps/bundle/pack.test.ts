@@ -1,9 +1,7 @@
-import { createHash, generateKeyPairSync } from 'node:crypto'
-import { once } from 'node:events'
+import { generateKeyPairSync } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import { chmod, mkdir, readFile, stat, symlink, utimes, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
-import { buffer } from 'node:stream/consumers'
 import { gzipSync } from 'node:zlib'
 import t, { type Test } from 'tap'
 import type { Manifest } from '../../../lib/apps/bundle/manifest.js'
@@ -13,6 +11,7 @@ import { deployApp } from '../../../lib/apps/rollout/deploy.js'
 import { long } from '../../fixtures/long.js'
 import { previousRelease, releasedPackage } from '../../fixtures/release.js'
 import { tempFolder } from '../fixtures/archive.js'
+import { deployKeys } from '../fixtures/keys.js'
 import { isWindows } from '../../fixtures/platform.js'
 
 async function write(folder: string, files: Readonly<Record<string, string | Buffer>>): Promise<void> {
@@ -106,19 +105,16 @@ t.test('excludes files that contain the signing key in any encoding, but keeps o
   t.strictSame([told.files, told.leftOut], [3, Object.keys(leaks).sort()])
   t.match(JSON.parse(deployApp(told, signing).signed.text), { sha256: told.sha256 })
 
-  await using untold = await packApp(folder)
-  const stale = { ...untold }
-  const warned = once(process, 'warning')
-  const { signed, body } = deployApp(untold, signing)
-  t.match(await warned, [{ code: 'ERR_DENIED', message: /without the files that contain its signing key: .*long\/ü/ }])
-  t.equal(deployApp(stale, signing).signed.text, signed.text)
-  const manifest = JSON.parse(signed.text) as Manifest
-  const archive = (await buffer(body())).subarray(-manifest.bytes)
-  t.strictSame([createHash('sha256').update(archive).digest('hex'), untold.sha256], [manifest.sha256, manifest.sha256])
-  const to = join(await tempFolder(t), 'tree')
-  await unpack(untold.archive, to, manifest)
-  t.equal(manifest.files, 3)
-  for (const [path, text] of Object.entries(kept)) t.equal(await readFile(join(to, path), 'utf8'), text)
+  await using oneLine = await packApp(folder, { privateKey: privateKey.replaceAll('\n', ' ') })
+  t.equal(oneLine.sha256, told.sha256, 'a key on one line is found too')
+
+  for (const name of ['copy', 'der', 'gzip'] as const) {
+    const source = await tempFolder(t)
+    await write(source, { ...kept, [name]: leaks[name] })
+    await using untold = await packApp(source)
+    t.throws(() => deployApp(untold, signing), { code: 'ERR_DENIED', message: /contains its signing key/ }, name)
+    t.ok(deployApp(untold, { ...signing, privateKey: deployKeys().privateKey }))
+  }
 })
 
 t.test('produces identical archives for identical contents', async (t) => {

@@ -49,15 +49,34 @@ t.test('flags override environment variables, which override the config file', a
   t.match(await options(t, ['--name', 'line', '--no-udp'], env, file), { name: 'line', udp: false })
 })
 
-t.test('tolerates a BOM, quotes and carriage returns from environment files', async (t) => {
-  const env = { '\uFEFFTELEPATHINE_NAME': 'first', TELEPATHINE_PRIVATE: '"true"', TELEPATHINE_SIZE: '3\r' }
-  t.match(await options(t, [], env), { name: 'first', private: true, size: 3 })
-  const texts = { TELEPATHINE_DATA: 'folder ', TELEPATHINE_MORE: '"5"' }
-  t.match(await options(t, [], texts), { data: 'folder ', more: '5' }, 'a free-form string is passed unchanged')
+t.test('tolerates quotes and carriage returns from environment files', async (t) => {
+  const env = { TELEPATHINE_PRIVATE: '"true"', TELEPATHINE_SIZE: '3\r' }
+  t.match(await options(t, [], env), { private: true, size: 3 })
+  const texts = { TELEPATHINE_NAME: 'name ', TELEPATHINE_MORE: '"5"' }
+  t.match(await options(t, [], texts), { name: 'name ', more: '5' }, 'a free-form string is passed unchanged')
+})
+
+t.test('null in a config file selects the default', async (t) => {
+  const file = { name: null, size: null, host: null, private: null, more: null, udp: null, data: null }
+  t.strictSame(await options(t, [], {}, file), { udp: true, data: 'here' })
+})
+
+t.test('a boolean variable is either understood or rejected', async (t) => {
+  for (const off of ['0', 'false', 'no', 'OFF']) {
+    t.match(await options(t, [], { TELEPATHINE_PRIVATE: off, TELEPATHINE_NO_UDP: off }), { private: false, udp: true })
+  }
+  t.match(await options(t, [], { TELEPATHINE_NO_UDP: '' }), { udp: true })
+  t.match(await options(t, [], { TELEPATHINE_NO_UDP: '1', TELEPATHINE_UDP: '0' }), { udp: false })
+  const invalid: [NodeJS.ProcessEnv, RegExp][] = [
+    [{ TELEPATHINE_PRIVATE: '' }, /^TELEPATHINE_PRIVATE: option private is empty/],
+    [{ TELEPATHINE_NO_UDP: 'y' }, /^TELEPATHINE_NO_UDP must be true or false, got "y"/],
+    [{ TELEPATHINE_NO_UDP: '1', TELEPATHINE_UDP: '1' }, /^TELEPATHINE_NO_UDP contradicts TELEPATHINE_UDP/],
+  ]
+  for (const [env, message] of invalid) await t.rejects(options(t, [], env), { code: 'ERR_OPTION', message })
 })
 
 t.test('accepts any JSON for an option with a JSON value', async (t) => {
-  for (const more of [{ a: [1] }, [1, 2], 7, true, null])
+  for (const more of [{ a: [1] }, [1, 2], 7, true])
     t.strictSame(await options(t, [], {}, { more }), {
       more,
       udp: true,
@@ -73,6 +92,8 @@ t.test('rejects invalid values and reports their source', async (t) => {
   await t.rejects(options(t, [], {}, { name: { a: 1 } }), /option name must be .*, got an object/)
   await t.rejects(options(t, [], {}, { private: 'yes' }), /option private must be true or false, got "yes"/)
   await t.rejects(options(t, [], { TELEPATHINE_PRIVATE: 'maybe' }), /TELEPATHINE_PRIVATE: option private .*"maybe"/)
+  await t.rejects(options(t, [], { TELEPATHINE_SIZE: '5s' }), { code: 'ERR_OPTION', message: /an integer.*got "5s"/ })
+  await t.rejects(options(t, ['--more', '{zone:a}'], {}), /option --more is not valid JSON/)
   await t.rejects(options(t, [], {}, []), /must contain an object/)
   await t.rejects(options(t, ['--config', '/nothing/here'], {}), /cannot read the options in \/nothing\/here/)
 })

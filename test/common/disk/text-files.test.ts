@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
-import { normalizePEM, readPEM, trimAndUnquote } from '../../../lib/common/disk/text-files.js'
+import { normalizePEM, readTextFile, trimAndUnquote } from '../../../lib/common/disk/text-files.js'
 
 const tls = join(import.meta.dirname, '../../fixtures/tls')
 const key = readFileSync(join(tls, 'one.key'), 'utf8')
@@ -28,10 +28,10 @@ t.test('a PEM key is read the same in every form that editors and shells produce
   for (const [form, bytes] of Object.entries(files)) {
     t.equal(fingerprint(normalizePEM(bytes)), fingerprint(key), form)
     await writeFile(file, bytes)
-    t.equal(await readPEM(file), key, `${form} in a file`)
+    t.equal(await readTextFile(file), key, `${form} in a file`)
   }
   await writeFile(file, Buffer.from(`Büro\n${key}`, 'latin1'))
-  t.equal(fingerprint(normalizePEM(await readPEM(file))), fingerprint(key), 'notes in another encoding')
+  t.equal(fingerprint(normalizePEM(await readTextFile(file))), fingerprint(key), 'notes in another encoding')
 })
 
 t.test('multiple certificates in one string stay separate', async (t) => {
@@ -50,9 +50,9 @@ t.test('normalizePEM() does not turn a commented-out or indented CA certificate 
   }
 })
 
-t.test('valid PEM and non-PEM input are returned unchanged', async (t) => {
-  const der = createPrivateKey(key).export({ type: 'pkcs8', format: 'der' })
-  for (const given of [key, Buffer.from(key), der, '', 'no key']) t.equal(normalizePEM(given), given)
+t.test('valid PEM and other text are returned unchanged, and binary data is rejected', async (t) => {
+  for (const given of [key, Buffer.from(key), '', 'no key']) t.equal(normalizePEM(given), String(given))
+  t.throws(() => normalizePEM(Buffer.from(key, 'utf16le')), { code: 'ERR_OPTION', message: /UTF-16 without a byte/ })
 })
 
 t.test('surrounding whitespace and matching quotes are removed, but unmatched quotes are kept', async (t) => {

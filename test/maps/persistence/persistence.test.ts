@@ -82,7 +82,7 @@ t.test('saved data is loaded even if a seed rejects the peer', async (t) => {
 
 t.test('persistShared must be a path or false, and flushShared() requires a path', async (t) => {
   for (const persistShared of [true, '', 7, {}, 'a\0b'] as never[]) {
-    t.throws(() => new Telepathine(0, [], { persistShared }), { code: 'ERR_OPTION', message: /path of a directory/ })
+    t.throws(() => new Telepathine(0, [], { persistShared }), { code: 'ERR_OPTION', message: /must be a path/ })
   }
   const peer = new Telepathine(0, [], { persistShared: false })
   await t.rejects(peer.flushShared(), { code: 'ERR_OPTION', message: /requires the persistShared option/ })

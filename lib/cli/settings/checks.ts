@@ -1,0 +1,65 @@
+import { redactedError } from '../../common/arguments.js'
+import { checkPath } from '../../common/disk/paths.js'
+import { trimAndUnquote } from '../../common/disk/text-files.js'
+import { parseFileUrl } from '../../queue/file-url.js'
+import { type Setting, extractStrings } from './setting.js'
+
+/**
+ * Matches `${KEY}`, `${KEY:-default}`, `$(KEY)`, `$(cat file)`, `{{ .Values.key }}` or `$MY_KEY` anywhere in a string.
+ */
+const placeholderPattern =
+  /\$\{[A-Za-z_][\w.]*(?:[:?-][^{}]*)?\}|\$\([A-Za-z_][\w ./-]+\)|\{\{[\w .|-]+\}\}|\$[A-Z]{2,}_[A-Z]{2,}/
+/**
+ * Matches an unexpanded variable such as `$KEY` or `%KEY%`. It must make up the whole value or segment, because these
+ * forms can occur by chance inside a password.
+ */
+const bareVariablePattern = /^(?:\$[A-Z_]{2,}\d?|\$[A-Za-z][A-Za-z\d]*(?:_[A-Z]+|_[a-z]+)+|%[A-Z][A-Z\d_]{2,}%)$/
+
+/**
+ * Rejects a value that the library would accept, but that wouldn't do what the user intended. Only paths are quoted,
+ * because other values can be secret.
+ *
+ * @throws TelepathineError `ERR_OPTION`
+ */
+export function checkSettingValue(setting: Setting): void {
+  const { name, label, value, shape, isDirectory } = setting
+  if (shape === 'json' && typeof value === 'object' && value !== null) {
+    for (const [key, inner] of Object.entries(value)) {
+      checkSettingValue({ ...setting, label: `${label}.${key}`, value: inner })
+    }
+    return
+  }
+  const texts = extractStrings(value)
+  const mistake = findListMistake(setting) ?? texts.map((text) => findTextMistake(setting, text)).find(Boolean)
+  if (mistake !== undefined) throw redactedError('ERR_OPTION', `${label} ${mistake}`)
+  for (const text of texts) {
+    const path = isDirectory ? text : name === 'queue' ? parseFileUrl(text)?.written : undefined
+    if (path !== undefined) checkPath(label, path)
+  }
+}
+
+function findListMistake({ name, value, shape }: Setting): string | undefined {
+  if (!Array.isArray(value)) return undefined
+  if (shape === 'single') return `must be a single value, got a list of ${value.length}: write it without brackets`
+  const isKeyless = name === 'network' && value.length === 0
+  return isKeyless ? 'is an empty list: add a key from telepathine keygen, or remove the setting' : undefined
+}
+
+function findTextMistake({ name, shape }: Setting, given: string): string | undefined {
+  const text = trimAndUnquote(given)
+  const segments = name === 'network' || name === 'token' ? [text] : text.split(/[\\/:@=,.-]/)
+  if (placeholderPattern.test(text) || segments.some((segment) => bareVariablePattern.test(segment))) {
+    return 'contains a placeholder, which is not expanded: replace it with the actual value'
+  }
+  // Seeds can be comma-separated, and a cluster's first peer can have none.
+  if (shape === 'json' || name === 'seed' || name === 'seeds') return undefined
+  if (text === '') return 'is empty: fill it in, or remove it'
+  if (shape !== 'list' || name === 'deployKey' || !isCommaSeparated(name, text)) return undefined
+  return 'is not split at commas: repeat the flag, or use a list such as ["a", "b"] in the config file'
+}
+
+/** A network key can itself contain a comma, so each part must look like a whole key. */
+function isCommaSeparated(name: string, text: string): boolean {
+  const parts = text.split(',')
+  return parts.length > 1 && (name !== 'network' || parts.every((part) => /^[\w+/="[\]-]{16,}$/.test(part.trim())))
+}
