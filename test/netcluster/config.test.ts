@@ -51,6 +51,7 @@ const wrong: [config: unknown, message: RegExp][] = [
     { channels: { control: {} }, network: [] },
     /configuration: option network must be a string of 16.*, got a list of 0/,
   ],
+  [{ channels: { control: {} }, network: ['${NETCLUSTER_NETWORK_KEY}'] }, /network contains a placeholder/],
   [{ channels: { control: {} }, listen: '10.0.0.1' }, /listen must be a host:port address .*, got "10\.0\.0\.1"/],
   [{ channels: { control: {} }, conecttonet: true }, /conecttonet: the nearest known is connecttonet/],
   [JSON.parse('{"channels":{"control":{}},"__proto__":1}'), /unknown option __proto__/],

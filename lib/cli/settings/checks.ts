@@ -1,19 +1,9 @@
 import { redactedError } from '../../common/arguments.js'
 import { checkPath } from '../../common/disk/paths.js'
 import { trimAndUnquote } from '../../common/disk/text-files.js'
+import { hasPlaceholder, placeholderMistake } from '../../common/placeholders.js'
 import { parseFileUrl } from '../../queue/file-url.js'
 import { type Setting, extractStrings } from './setting.js'
-
-/**
- * Matches `${KEY}`, `${KEY:-default}`, `$(KEY)`, `$(cat file)`, `{{ .Values.key }}` or `$MY_KEY` anywhere in a string.
- */
-const placeholderPattern =
-  /\$\{[A-Za-z_][\w.]*(?:[:?-][^{}]*)?\}|\$\([A-Za-z_][\w ./-]+\)|\{\{[\w .|-]+\}\}|\$[A-Z]{2,}_[A-Z]{2,}/
-/**
- * Matches an unexpanded variable such as `$KEY` or `%KEY%`. It must make up the whole value or segment, because these
- * forms can occur by chance inside a password.
- */
-const bareVariablePattern = /^(?:\$[A-Z_]{2,}\d?|\$[A-Za-z][A-Za-z\d]*(?:_[A-Z]+|_[a-z]+)+|%[A-Z][A-Z\d_]{2,}%)$/
 
 /**
  * Rejects a value that the library would accept, but that wouldn't do what the user intended. Only paths are quoted,
@@ -48,9 +38,7 @@ function findListMistake({ name, value, shape }: Setting): string | undefined {
 function findTextMistake({ name, shape }: Setting, given: string): string | undefined {
   const text = trimAndUnquote(given)
   const segments = name === 'network' || name === 'token' ? [text] : text.split(/[\\/:@=,.-]/)
-  if (placeholderPattern.test(text) || segments.some((segment) => bareVariablePattern.test(segment))) {
-    return 'contains a placeholder, which is not expanded: replace it with the actual value'
-  }
+  if (hasPlaceholder(text, segments)) return placeholderMistake
   // Seeds can be comma-separated, and a cluster's first peer can have none.
   if (shape === 'json' || name === 'seed' || name === 'seeds') return undefined
   if (text === '') return 'is empty: fill it in, or remove it'
