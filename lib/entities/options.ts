@@ -38,7 +38,8 @@ const listenOptions = new OptionReader<ListenOptions>({ signal: checkSignal, onM
 
 export type EntitiesSettings = ReturnType<typeof parseEntitiesOptions>
 
-export function parseEntitiesOptions(options: EntitiesOptions, hasQueue: boolean) {
+/** @param maxPayloadBytes the dispatcher's option */
+export function parseEntitiesOptions(options: EntitiesOptions, hasQueue: boolean, maxPayloadBytes: number) {
   const { host = true, leaseMS, waitForLease = false, ...limits } = entitiesOptions.read(options)
   // A lease option shows that the state was meant to be stored. Peers that only call entities need no queue, and can
   // share their options with the hosts.
@@ -46,13 +47,19 @@ export function parseEntitiesOptions(options: EntitiesOptions, hasQueue: boolean
     const option = leaseMS === undefined ? 'waitForLease' : 'leaseMS'
     throw ineffectiveOption(option, 'without a queue', 'pass a queue to the Dispatcher, or remove it')
   }
+  // Without a queue, state is sent to the next host in a call, so it must fit within the payload limit.
+  const transferableBytes = hasQueue ? Infinity : maxPayloadBytes >> 2
+  if (host && (limits.maxStateBytes ?? 0) > transferableBytes) {
+    const rule = `at most ${transferableBytes} without a queue, which is a quarter of maxPayloadBytes`
+    throw invalidArgument('option maxStateBytes', limits.maxStateBytes, rule)
+  }
   return {
     isHost: host,
     leaseMs: leaseMS ?? 5_000,
     waitsForLease: waitForLease,
     maxOpen: 250_000,
     maxWaiting: 10_000,
-    maxStateBytes: 512 << 10,
+    maxStateBytes: Math.min(512 << 10, transferableBytes),
     maxMemoryBytes: 256 << 20,
     ...limits,
   }

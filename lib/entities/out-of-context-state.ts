@@ -14,8 +14,6 @@ const mutatorNamePattern = /^(set.*|add|delete|clear|pop|shift|splice|sort|rever
  */
 export class OutOfContextState {
   readonly value: unknown
-  /** Whether code has read outdated data, by accessing this copy after the running method had changed its own copy. */
-  isStale = false
   #isWritten = false
   /**
    * The properties that exist only in the method's copy. They are added to this copy as non-enumerable properties, so
@@ -47,7 +45,6 @@ export class OutOfContextState {
 
   #watch(own: unknown, changed: unknown): void {
     if (isDeepStrictEqual(own, changed)) return
-    this.isStale = true
     if (!isObject(own) || ArrayBuffer.isView(own)) return
     const markWritten = (): void => void (this.#isWritten = true)
     const other = (isObject(changed) ? changed : {}) as Fields

@@ -7,6 +7,7 @@ import { invalidArgument } from '../common/arguments.js'
  * @throws TelepathineError `ERR_OPTION` if the URL is invalid
  */
 export function fileUrlToQueuePath(url: string): string {
+  if (/\?\w+=/.test(url)) throw invalidArgument('queue url', url, 'file:./folder without parameters, with %3F for a ?')
   const parsed = parseFileUrl(url)
   if (parsed !== undefined) return parsed.path
   throw invalidArgument('queue url', url, 'file:./folder or file:///folder, with %25 for a %')

@@ -1,5 +1,6 @@
-import { describeValue } from '../common/arguments.js'
+import { describeValue, invalidArgument, redactedError } from '../common/arguments.js'
 import { encodeValue } from '../common/codec/values.js'
+import { rejectOptions } from '../common/extra-arguments.js'
 import { errorCodeOf } from '../common/thrown.js'
 import { reportToAllPeers } from '../common/warnings.js'
 import { maxValueBytes } from '../queue/stores/limits.js'
@@ -10,7 +11,7 @@ import { checkStore } from './check.js'
 export interface KeyvStore {
   /** The adapter's options, which Keyv 5 reads. */
   readonly opts: object
-  /** The key namespace, which is set by Keyv. */
+  /** The key namespace, which is set by Keyv. Changing it throws `ERR_OPTION` if Keyv instances share the adapter. */
   namespace?: string | undefined
   /** Resolves to the value stored under `key`, in Keyv's serialized form. */
   get<V>(key: string): Promise<V | undefined>
@@ -40,6 +41,7 @@ export interface KeyvStore {
  * @throws A `TelepathineError` with code `ERR_OPTION` if `store` isn't a store.
  */
 export function keyvStore(store: Store): KeyvStore {
+  rejectOptions('keyvStore()', arguments[1], 'pass them to Keyv')
   return new KeyvAdapter(checkStore('keyvStore', store))
 }
 
@@ -53,12 +55,34 @@ const readBatchSize = 100
 class KeyvAdapter implements KeyvStore {
   /** Keyv 5 provides an iterator only for database dialects that it knows, so this adapter claims to be PostgreSQL. */
   readonly opts = { dialect: 'postgres', url: '' }
-  namespace: string | undefined = undefined
   readonly #store: Store
+  #namespace: string | undefined
   #isKeyv6 = false
+  /** The number of `on` calls. Each Keyv instance makes one, just before it assigns its namespace. */
+  #subscriptions = 0
+  /** The value of `#subscriptions` when the first Keyv instance was created. */
+  #firstSubscription: number | undefined
 
   constructor(store: Store) {
     this.#store = store
+  }
+
+  get namespace(): string | undefined {
+    return this.#namespace
+  }
+
+  /**
+   * A single Keyv instance can change its namespace, as Cacheable does. Instances that share the adapter must agree on
+   * it, because Keyv doesn't tell the adapter which of them is calling.
+   */
+  set namespace(namespace: string | undefined) {
+    if (this.#subscriptions > 0) this.#firstSubscription ??= this.#subscriptions
+    if (namespace !== this.#namespace && this.#subscriptions > (this.#firstSubscription ?? 0)) {
+      const namespaces = `${describeValue(this.#namespace)} and ${describeValue(namespace)}`
+      const problem = `Keyv instances with the namespaces ${namespaces} cannot share an adapter`
+      throw redactedError('ERR_OPTION', `${problem}: call keyvStore() once for each instance`)
+    }
+    this.#namespace = namespace
   }
 
   /**
@@ -75,7 +99,7 @@ class KeyvAdapter implements KeyvStore {
    * also clear `a:b`.
    */
   get #prefix(): string {
-    return `${(this.namespace ?? '').replaceAll(/[%:]/g, encodeURIComponent)}:`
+    return `${(this.#namespace ?? '').replaceAll(/[%:]/g, encodeURIComponent)}:`
   }
 
   async get<V>(key: string): Promise<V | undefined> {
@@ -83,6 +107,7 @@ class KeyvAdapter implements KeyvStore {
   }
 
   async set(key: string, value: unknown, ttl?: number): Promise<boolean> {
+    const expiresAt = toExpiresAt(ttl)
     try {
       // Check the size before calling the store, because an oversized value makes this adapter delete the key. If it
       // waited for the store to reject the value first, that deletion could remove a newer value.
@@ -91,7 +116,7 @@ class KeyvAdapter implements KeyvStore {
       if (errorCodeOf(error) === 'ERR_TOO_LARGE') await this.#handleOversizedValue(key)
       throw error
     }
-    await this.#store.set(this.#prefix + key, value, toExpiresAt(ttl))
+    await this.#store.set(this.#prefix + key, value, expiresAt)
     return true
   }
 
@@ -145,6 +170,9 @@ class KeyvAdapter implements KeyvStore {
   }
 
   on(): this {
+    this.#subscriptions++
+    // Keyv 6 assigns no namespace by default.
+    if (this.#isKeyv6) this.#firstSubscription ??= this.#subscriptions
     return this
   }
 
@@ -169,6 +197,8 @@ class KeyvAdapter implements KeyvStore {
  * Both are accepted, as with Redis.
  */
 function toExpiresAt(ttl: unknown): number | undefined {
-  const ttlMs = typeof ttl === 'string' ? Number(ttl) || undefined : ttl
-  return typeof ttlMs === 'number' && !Number.isNaN(ttlMs) ? Date.now() + ttlMs : undefined
+  if (ttl === undefined || ttl === null || Number.isNaN(ttl)) return undefined
+  const ttlMs = typeof ttl === 'string' ? Number(ttl) : ttl
+  if (typeof ttlMs !== 'number' || Number.isNaN(ttlMs)) throw invalidArgument('ttl', ttl, 'a number of milliseconds')
+  return typeof ttl === 'string' && ttlMs === 0 ? undefined : Date.now() + ttlMs
 }

@@ -1,5 +1,7 @@
 import { createHash } from 'node:crypto'
-import { describeValue } from '../common/arguments.js'
+import { describeValue, invalidArgument } from '../common/arguments.js'
+import { TelepathineError } from '../common/errors.js'
+import { rejectOptions } from '../common/extra-arguments.js'
 import { errorMessage } from '../common/thrown.js'
 import { reportToAllPeers } from '../common/warnings.js'
 import type { Store } from '../queue/stores/store.js'
@@ -17,7 +19,10 @@ export interface RateLimitCount {
 export interface RateLimitStore {
   /** A prefix that distinguishes this rate limit from others that apply to the same request. */
   readonly prefix: string
-  /** Sets the window duration, in milliseconds. */
+  /**
+   * Sets the window duration, in milliseconds. If it is invalid, or if another limiter has set a different one, this
+   * method and `increment` fail with `ERR_OPTION`.
+   */
   init(options: { windowMs: number }): void
   /** Resolves to a client's request count, or `undefined` if the client has no active window. */
   get(key: string): Promise<RateLimitCount | undefined>
@@ -43,14 +48,21 @@ export interface RateLimitStore {
  */
 export function rateLimitStore(store: Store): RateLimitStore {
   const counts = checkStore<RateLimitCount>('rateLimitStore', store)
-  let windowMs = 60_000
+  rejectOptions('rateLimitStore()', arguments[1], 'pass windowMs to rateLimit(), and use the store name as the prefix')
+  let windowMs: number | undefined
+  // express-rate-limit 8 only logs an error from `init`, so requests must fail too, or they would use the wrong window.
+  let initError: TelepathineError | undefined
   return {
     prefix: `${counts.name}:`,
-    // `windowMs` is a string if it was read from an environment variable. Accept that, as rate-limit-redis does.
-    init: (options: { windowMs: unknown }) => void (windowMs = Number(options.windowMs)),
+    init: (options: { windowMs: unknown }) => {
+      initError ??= findWindowError(options.windowMs, windowMs)
+      if (initError !== undefined) throw initError
+      windowMs = Number(options.windowMs)
+    },
     get: async (key) => ignoreIfExpired(await counts.get(toStoreKey(key))),
-    increment: (key) => {
-      const windowEnd = (): number => Math.min(Date.now() + windowMs, maxDateMs)
+    increment: async (key) => {
+      if (initError !== undefined) throw initError
+      const windowEnd = (): number => Math.min(Date.now() + (windowMs ?? defaultWindowMs), maxDateMs)
       const count = (old: RateLimitCount | undefined): RateLimitCount => {
         const { totalHits, resetTime } = ignoreIfExpired(old) ?? { totalHits: 0, resetTime: new Date(windowEnd()) }
         return { totalHits: totalHits + 1, resetTime }
@@ -76,6 +88,17 @@ export function rateLimitStore(store: Store): RateLimitStore {
   }
 }
 
+function findWindowError(given: unknown, current: number | undefined): TelepathineError | undefined {
+  // `windowMs` is a string if it was read from an environment variable. Accept that, as rate-limit-redis does.
+  const ms = typeof given === 'string' ? Number(given) : given
+  if (typeof ms !== 'number' || !(ms > 0))
+    return invalidArgument('windowMs', given, 'a positive number of milliseconds')
+  if (ms === (current ?? ms)) return undefined
+  const problem = `rate limiters with a windowMs of ${current} and ${ms} cannot share a store`
+  return new TelepathineError('ERR_OPTION', `${problem}: call rateLimitStore() with a different store name for each`)
+}
+
+const defaultWindowMs = 60_000
 const maxDateMs = 8.64e15
 /**
  * A request count is stored at least this much longer than its rate limit window, so that neither a slow request nor

@@ -39,3 +39,35 @@ t.test('an oversized set() rejects and deletes the old value, without affecting 
   await Promise.all([refused(), adapter.set('k', 'next')])
   t.equal(await adapter.get('k'), 'next')
 })
+
+t.test('Keyv instances can share an adapter only while they have the same namespace', async (t) => {
+  await using queue = await openQueue('memory:')
+  const adapter = keyvStore(queue.store('s'))
+  const [first, twin] = [new Keyv(adapter, { namespace: 'a' }), new Keyv(adapter, { namespace: 'a' })]
+  await first.set('k', 1)
+  const error = { code: 'ERR_OPTION', message: /namespaces "a" and "b" .* call keyvStore\(\) once/ }
+  t.equal(await twin.get('k'), 1)
+  t.throws(() => new Keyv(adapter, { namespace: 'b' }), error)
+  t.throws(() => (twin.namespace = 'b'), error)
+  t.equal(await first.get('k'), 1)
+})
+
+t.test('a single Keyv instance can change its namespace, which prefixes the stored keys', async (t) => {
+  await using queue = await openQueue('memory:')
+  const cache = new Keyv(keyvStore(queue.store('s')).on('error', () => undefined))
+  cache.namespace = 'a'
+  cache.namespace = 'b'
+  await cache.set('k', 1)
+  t.equal(await queue.store('s').get('b:b:k'), '{"value":1}')
+})
+
+t.test('a TTL that is not a number is rejected, and so are options for keyvStore()', async (t) => {
+  await using queue = await openQueue('memory:')
+  const adapter = keyvStore(queue.store('s'))
+  for (const ttl of ['1h', new Date(), { ttl: 1 }])
+    await t.rejects(adapter.set('k', 1, ttl as never), { code: 'ERR_OPTION' })
+  t.equal(await adapter.has('k'), false)
+  for (const ttl of ['60000', '', '0', Number.NaN, null])
+    t.ok((await adapter.set('k', 1, ttl as never)) && (await adapter.has('k')))
+  t.throws(() => Reflect.apply(keyvStore, undefined, [queue.store('s'), { namespace: 'a' }]), { code: 'ERR_OPTION' })
+})

@@ -41,3 +41,15 @@ t.test('during an outage, decrement() warns whereas increment() rejects', async 
   await t.rejects(store.increment('anna'), { code: 'ERR_QUEUE' })
   queue.setFaults({})
 })
+
+t.test("an invalid window, or one that differs from another limiter's, fails init() and requests", async (t) => {
+  await using queue = await openQueue('memory:')
+  for (const windows of [['15m'], [Number.NaN], [0], [-1], [60_000, '60000', 1_000]]) {
+    const store = rateLimitStore(queue.store('s'))
+    const last = windows.pop()
+    for (const windowMs of windows) store.init({ windowMs } as never)
+    t.throws(() => store.init({ windowMs: last } as never), { code: 'ERR_OPTION', message: /windowMs/ })
+    await t.rejects(store.increment('anna'), { code: 'ERR_OPTION' })
+  }
+  t.throws(() => Reflect.apply(rateLimitStore, undefined, [queue.store('s'), { prefix: 'a' }]), { code: 'ERR_OPTION' })
+})

@@ -39,7 +39,7 @@ export async function parseSchedule(value: unknown, timeZone: unknown, wall: num
     throw invalidArgument(
       'schedule interval',
       value,
-      `an integer from ${minIntervalMs} to ${maxIntervalMs} milliseconds`,
+      `an integer from ${minIntervalMs} to ${maxIntervalMs} milliseconds (for a single time, pass a Date)`,
     )
   }
   if (typeof value !== 'string') throw invalidArgument('schedule', value, 'a cron expression, milliseconds or a Date')

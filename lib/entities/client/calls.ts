@@ -8,6 +8,7 @@ import { readErrorRecord } from '../../work/wire/error-record.js'
 import { maxFragmentBytes } from '../../work/wire/frame.js'
 import { EncodedValue } from '../../work/wire/payload.js'
 import { KeyLimit } from '../key-limit.js'
+import { defaultCallSettings } from '../../work/options.js'
 import type { CallLimits } from '../options.js'
 import { getRetryDelayMs } from '../retry-delay.js'
 import { Invocation } from '../invocation.js'
@@ -145,8 +146,8 @@ export class EntityCaller {
         if (timeout <= 0) throw new CallError('ERR_TIMEOUT', 'the call timed out before it started')
         let reply: EntityReply
         try {
-          const options = { target: route.peer, select, timeout, signal, detached }
-          reply = await caller.request<EntityReply>(this.service, request, options, trace?.forRequest())
+          const settings = { ...defaultCallSettings, target: route.peer, select, timeoutMs: timeout, signal, detached }
+          reply = await caller.requestWithSettings<EntityReply>(this.service, request, settings, trace?.forRequest())
         } catch (error) {
           if (!isHostUnreachable(error)) throw this.#withEntityName(error, key, method)
           reply = movedReply

@@ -35,7 +35,6 @@ export interface HostDeps {
   readonly report: (thrown: unknown) => void
   /** Logs the stack trace of a method error. */
   readonly logStack: (thrown: unknown) => void
-  readonly warn: (cause: string, remedy: string) => void
   /** Reports that the host stopped waiting for a running method or hook. */
   readonly reportAbandoned: (what: 'method' | 'hook') => void
   /** Called when an entity with `keepOpen()` in effect has closed. */

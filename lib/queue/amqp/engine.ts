@@ -51,12 +51,23 @@ import type {
   NewJob,
   OutcomeListener,
 } from '../engine.js'
+import { checkUrlParameters } from '../url-parameters.js'
 
 const heartbeatSeconds = 30
 const defaultRetryTimeoutMs = 15_000
 const chunkBytes = 256 << 10
 /** Maximum number of a job name's dead letters to load into memory when looking for the newest ones. */
 const maxDeadLettersScanned = 10_000
+
+const integer = [/^\d+$/, 'a non-negative integer'] as const
+/** The query parameters that amqplib reads. */
+const urlParameters = {
+  heartbeat: integer,
+  channelMax: integer,
+  frameMax: integer,
+  maxFrameSize: integer,
+  locale: [/./, 'a name such as en_US'],
+} as const
 
 /**
  * Opens a queue at `amqp://[user:password@]host[:port][/vhost]`.
@@ -70,6 +81,7 @@ export async function open(
 ): Promise<Engine> {
   const amqp = await import('amqplib')
   const { address, user, password } = parseAddress(url)
+  checkUrlParameters(address.search, urlParameters)
   if (!address.searchParams.has('heartbeat')) address.searchParams.set('heartbeat', String(heartbeatSeconds))
   const socket = {
     clientProperties: { connection_name: 'telepathine' },

@@ -1,5 +1,6 @@
 import type { NodeConnectionOptions } from '@nats-io/transport-node'
 import { TelepathineError } from '../../common/errors.js'
+import { checkUrlParameters } from '../url-parameters.js'
 
 /** The parts of `nats://[user:password@]host:port[,host:port]…[?replicas=3]`. */
 export interface JetStreamUrl {
@@ -15,13 +16,14 @@ export interface JetStreamUrl {
 export function parseUrl(url: string): JetStreamUrl {
   // `new URL` isn't used, because passwords may contain unencoded characters.
   const pattern = /^nats:\/\/(?:([^:/?]+)(?::([^/?]*))?@)?([^/?@]+)\/?(?:\?(.*))?$/
-  const [, user, pass, hosts = '', query] = pattern.exec(url) ?? []
-  const replicas = Number(new URLSearchParams(query).get('replicas') ?? 1)
+  const [, user, pass, hosts = '', query = ''] = pattern.exec(url) ?? []
   const credentials = user === undefined ? {} : parseCredentials(user, pass)
-  if (hosts === '' || credentials === undefined || !Number.isInteger(replicas) || replicas < 1 || replicas > 5) {
+  if (hosts === '' || credentials === undefined) {
     const form = 'nats://[user:password@]host[:port][,host[:port]]…[?replicas=1..5]'
     throw new TelepathineError('ERR_OPTION', `queue url must be ${form}`)
   }
+  checkUrlParameters(query, { replicas: [/^[1-5]$/, 'an integer from 1 to 5'] })
+  const replicas = Number(new URLSearchParams(query).get('replicas') ?? 1)
   return { options: { servers: hosts.split(','), ...credentials }, replicas }
 }
 

@@ -4,7 +4,7 @@ import { createDebug } from '../../common/debug.js'
 import { redactedError } from '../../common/arguments.js'
 import { TelepathineError } from '../../common/errors.js'
 import type { KeyPart, Table, TableRange } from '../embedded/table.js'
-import { canJoinBatches, type Database, transact } from './transaction.js'
+import { type Database, transact, verifyBatches } from './transaction.js'
 
 const log = createDebug('telepathine:queue')
 
@@ -35,11 +35,8 @@ export class Environment implements Table {
   /** The in-flight backups. LMDB crashes the process if the database is closed during one. */
   readonly #backups = new Set<Promise<void>>()
   #isClosed = false
-  /**
-   * Whether writes can run inside lmdb-js batches, which avoids blocking the event loop; see `transaction.ts`.
-   * Undefined until a test write has determined this, normally during `openQueue`.
-   */
-  #canJoinBatches: boolean | undefined
+  /** Whether a test write has shown that lmdb-js batches work as expected, normally during `openQueue`. */
+  #areBatchesVerified = false
 
   constructor(open: () => Database) {
     this.#openDatabase = open
@@ -140,8 +137,8 @@ export class Environment implements Table {
   async #transact(act: () => void): Promise<void> {
     const database = this.#getDatabase()
     try {
-      this.#canJoinBatches ??= await canJoinBatches(database)
-      if (this.#canJoinBatches === true) await transact(database, act)
+      this.#areBatchesVerified ||= await verifyBatches(database)
+      if (this.#areBatchesVerified) await transact(database, act)
       else database.transactionSync(act)
     } catch (error) {
       const cause = await getCommitError(error)

@@ -10,12 +10,12 @@
  * the lock isn't acquired in time, the batch stays empty and finishes once the lock becomes free, and another batch is
  * started.
  *
- * None of this is documented by lmdb-js, so {@link canJoinBatches} tests it before any job depends on it.
+ * None of this is documented by lmdb-js, so {@link verifyBatches} tests it before any job depends on it.
  */
 import type { RootDatabase, TransactionFlags } from 'lmdb'
 import { sleepSync } from '../../common/async/sleep-sync.js'
+import { TelepathineError } from '../../common/errors.js'
 import { errorCodeOf, errorMessage } from '../../common/thrown.js'
-import { warnOnce } from '../../common/warnings.js'
 import type { KeyPart } from '../embedded/table.js'
 
 export type Database = RootDatabase<unknown, KeyPart[]>
@@ -51,11 +51,12 @@ export async function transact(database: Database, act: () => void): Promise<voi
 }
 
 /**
- * Tests whether a synchronous write becomes part of an lmdb-js batch, as {@link transact} assumes, and warns if it
- * doesn't. Resolves to undefined if the write lock wasn't acquired in time, which is inconclusive. Rejects on a disk
- * error.
+ * Verifies that a synchronous write becomes part of an lmdb-js batch, as {@link transact} assumes. Resolves to false if
+ * the write lock wasn't acquired in time, which is inconclusive.
+ *
+ * @throws Rejects with a disk error, or with `ERR_QUEUE` if the installed lmdb-js behaves differently.
  */
-export async function canJoinBatches(database: Database): Promise<boolean | undefined> {
+export async function verifyBatches(database: Database): Promise<boolean> {
   const stored = (): number => Number(database.get(testWriteCounterKey) ?? 0)
   let written = Infinity
   try {
@@ -64,18 +65,14 @@ export async function canJoinBatches(database: Database): Promise<boolean | unde
       void database.put(testWriteCounterKey, written)
       if (stored() !== written) throw new Error('a transaction does not read its own write')
     })
-    if (!hasRun) return undefined
+    if (!hasRun) return false
     database.resetReadTxn()
     if (stored() < written) throw new Error('a batch ends without the write that has joined it')
     return true
   } catch (error) {
     if (typeof errorCodeOf(error) === 'number' || 'commitError' in Object(error)) throw error
-    const message =
-      `this version of lmdb behaves unexpectedly (${errorMessage(error)}), ` +
-      'so a queue in a directory blocks the event ' +
-      'loop while it writes: install lmdb 3.5.9'
-    warnOnce('lmdb batches', message, 'ERR_QUEUE')
-    return false
+    const message = `the installed version of lmdb is not supported (${errorMessage(error)}): install lmdb 3.5.9`
+    throw new TelepathineError('ERR_QUEUE', message, { cause: error })
   }
 }
 

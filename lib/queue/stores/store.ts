@@ -1,7 +1,9 @@
 import { AsyncResource } from 'node:async_hooks'
-import { isThenable, invalidArgument } from '../../common/arguments.js'
+import { isThenable } from '../../common/arguments.js'
 import { decodeValue, encodeValue, toOwnedBytes } from '../../common/codec/values.js'
 import { TelepathineError } from '../../common/errors.js'
+import { rejectExtraArgument, rejectOptions } from '../../common/extra-arguments.js'
+import { checkFunction } from '../../common/options.js'
 import { checkTimestamp } from '../../common/time/times.js'
 import { requireCapability } from '../capabilities.js'
 import type { EngineStores, Item, ItemValue } from '../engine.js'
@@ -62,6 +64,7 @@ export class Store<V = unknown> {
    */
   async set(key: string, value: V, expiresAt?: number): Promise<void> {
     checkString('key', key, 1, maxKeyBytes)
+    rejectExtraArgument('store.set()', arguments[3], 'use update() for a conditional write')
     const stored = this.#encode(value, this.#checkExpiry(expiresAt) ?? Infinity)
     await this.#keyQueues.add(this.name, key, { kind: 'set', value: stored })
   }
@@ -92,7 +95,7 @@ export class Store<V = unknown> {
     expiresAt?: number | ((present: number | undefined) => number | undefined),
   ): Promise<Next> {
     checkString('key', key, 1, maxKeyBytes)
-    if (typeof change !== 'function') throw invalidArgument('update function', change, 'a function')
+    checkFunction('update function', change)
     const fixed = typeof expiresAt === 'function' ? undefined : this.#checkExpiry(expiresAt)
     // Run `change` in this caller's async context. Otherwise, it would see the AsyncLocalStorage values of another
     // caller whose write is in the same batch.
@@ -120,6 +123,8 @@ export class Store<V = unknown> {
    * added or deleted during iteration may or may not appear. All other keys appear exactly once.
    */
   async *keys(prefix = ''): AsyncGenerator<string, void, undefined> {
+    rejectOptions('store.keys()', arguments[1], 'exit the loop to stop early')
+    prefix ??= ''
     checkString('prefix', prefix, 0, maxKeyBytes)
     await this.#keyQueues.waitForPending(this.name)
     for (let from: string | undefined = prefix; from !== undefined;) {
@@ -153,7 +158,7 @@ export class Store<V = unknown> {
   }
 
   #checkExpiry(expiresAt: unknown): number | undefined {
-    if (expiresAt === undefined) return undefined
+    if (expiresAt === undefined || expiresAt === null) return undefined
     const moment = Math.floor(checkTimestamp('expiresAt', expiresAt, this.#keyQueues.clock.wall(), 'ERR_VALUE'))
     return moment < Number.MAX_SAFE_INTEGER ? moment : Infinity
   }

@@ -2,7 +2,6 @@ import { AsyncResource } from 'node:async_hooks'
 import { offAbort, onAbort } from '../../common/async/abort.js'
 import { TelepathineError } from '../../common/errors.js'
 import { setLongTimeout, type Clock } from '../../common/time/clock.js'
-import type { Problems } from '../../peer/health/problems.js'
 import type { HandlerContext } from '../server/handler.js'
 
 interface QueuedCall {
@@ -23,12 +22,10 @@ export class PendingLimit {
   pending = 0
   readonly #clock: Clock
   readonly #maxPending: number
-  readonly #problems: Problems | undefined
   readonly #queue = new Set<QueuedCall>()
   #cancelScheduledStart: (() => void) | undefined
 
-  constructor(clock: Clock, maxPending: number, problems?: Problems) {
-    this.#problems = problems
+  constructor(clock: Clock, maxPending: number) {
     this.#clock = clock
     this.#maxPending = maxPending
   }
@@ -39,7 +36,7 @@ export class PendingLimit {
 
   /** @throws TelepathineError `ERR_OVERLOAD` if the maximum number of calls is already in flight */
   check(): void {
-    if (this.pending >= this.#maxPending) throw this.#reportOverload(`${this.pending} calls in flight`)
+    if (this.pending >= this.#maxPending) throw this.#overloadError(`${this.pending} calls in flight`)
   }
 
   /**
@@ -54,7 +51,7 @@ export class PendingLimit {
     parent?: HandlerContext,
   ): void {
     if (this.pending < this.#maxPending && this.#queue.size === 0) return start(timeoutMs)
-    if (this.#queue.size >= this.#maxPending) return fail(this.#reportOverload(`${this.#queue.size} calls waiting`))
+    if (this.#queue.size >= this.#maxPending) return fail(this.#overloadError(`${this.#queue.size} calls waiting`))
     const dueAt = this.#clock.now() + timeoutMs
     // Bind `start` to the current async context. Otherwise, it would run in the context of whichever call freed the
     // capacity, and the new call would inherit the wrong parent handler.
@@ -109,13 +106,7 @@ export class PendingLimit {
     for (const call of this.#queue) call.fail(new TelepathineError('ERR_STOPPED', why))
   }
 
-  #reportOverload(what: string): TelepathineError {
-    this.#problems?.report({
-      kind: 'limit',
-      subject: 'maxPending',
-      cause: `the maxPending limit is reached, so calls fail with ERR_OVERLOAD: ${what}`,
-      remedy: 'call with wait: true, add workers, or raise maxPending',
-    })
+  #overloadError(what: string): TelepathineError {
     return new TelepathineError('ERR_OVERLOAD', `maxPending is ${this.#maxPending}, got ${what}`)
   }
 }

@@ -4,7 +4,9 @@ import type { PeerPort } from '../../peer/port.js'
 import type { Engine, FoundJob } from '../../queue/engine.js'
 import { isSuccess } from '../../queue/dependencies.js'
 import type { ServiceRegistry } from '../routing/service-registry.js'
-import { confirmDelayMs } from './unreachable-worker-check.js'
+
+/** How long after a job is due to check it, which gives it time to reach a worker, and a new worker time to join. */
+const confirmDelayMs = 2_000
 
 /** Whether the jobs with a given name are being consumed, as far as the queue can tell. */
 type ConsumptionStatus = 'consumed' | 'waiting' | 'unknown'

@@ -2,7 +2,6 @@ import { AsyncResource } from 'node:async_hooks'
 import { compileFunction } from 'node:vm'
 import t from 'tap'
 import { defineEntity, Entities, type Entity } from '../../../lib/entities/index.js'
-import { getPeerPort } from '../../../lib/peer/port.js'
 import { Dispatcher } from '../../../lib/work/index.js'
 import { Cluster, counter } from '../fixtures/cluster.js'
 
@@ -247,19 +246,4 @@ t.test("a callback in another async context sees the method's changes only with 
   t.strictSame(await cluster.until(stub.run('structuredClone(entity.state); return entity.state', own)), account())
   t.equal(await cluster.until(stub.run('return ++entity.state.n', 'entity.state.n++', true)), 4)
   t.match(await cluster.until(cluster.at(0).read('a')), { state: { n: 4, more: 1 } })
-})
-
-t.test('warns if a callback in another async context reads a state that the method has changed', async (t) => {
-  const { cluster, stub } = await withCallback()
-  const causes: string[] = []
-  getPeerPort(cluster.members[0]!.peer).reporter.report = ({ cause }) => void causes.push(cause)
-  for (const [own, code, count] of [
-    ['n', 'n', 0],
-    ['n++', 'n', 1],
-    ['bytes[0] = 0', 'bytes[0] = 97', 1],
-    ['none.push(1)', 'none.length = 0', 1],
-  ]) {
-    await cluster.until(stub.run(`entity.state.${code}`, `entity.state.${own}`))
-    t.equal(causes.splice(0).length, count, `${code}`)
-  }
 })

@@ -439,7 +439,7 @@ t.test('a peer logs when its state nears a size limit, reaches the limit, and sh
   await world.stop()
 })
 
-t.test('a peer warns only once about a failing push handler, and only once about exceeding maxPending', async (t) => {
+t.test('a peer warns only once about a failing push handler, and not about exceeding maxPending', async (t) => {
   const { log, sim, peer, kinds } = await simulated(2)
   const [worker, caller] = [new Dispatcher(peer(0)), new Dispatcher(peer(1), { maxPending: 2 })]
   worker.serve('mail', () => Promise.reject(new Error('no such address')))
@@ -452,9 +452,8 @@ t.test('a peer warns only once about a failing push handler, and only once about
   t.match(
     [log.warnings.length, log.warnings],
     [
-      3,
+      2,
       [
-        /the maxPending limit is reached/,
         /stack of a failed push of "mail": Error: no such address at /,
         /the handler of "mail" threw for a push from .*: no such address; a push is not/,
       ],

@@ -105,15 +105,16 @@ const otherVersions: Record<string, (database: Database) => object> = {
   },
 }
 for (const [name, change] of Object.entries(otherVersions)) {
-  t.test(`falls back to unbatched transactions if the installed lmdb version ${name}`, async (t) => {
+  t.test(`a write is rejected, and doesn't run, if the installed lmdb version ${name}`, async (t) => {
     const { add, count } = await counter(t, change)
-    t.strictSame([await add(), await add(), await add(), count()], [false, false, false, 3])
+    await t.rejects(add(), { code: 'ERR_QUEUE', message: /install lmdb 3/ })
+    t.equal(count(), 0)
   })
 }
 
-t.test('falls back to unbatched transactions if lmdb is opened without the batch options', async (t) => {
-  const { add, count } = await counter(t, () => ({}), {})
-  t.strictSame([await add(), await add(), count()], [false, false, 2])
+t.test('a write is rejected if lmdb ignores the batch options', async (t) => {
+  const { add } = await counter(t, () => ({}), {})
+  await t.rejects(add(), { code: 'ERR_QUEUE', message: /install lmdb 3/ })
 })
 
 t.test('write batching resumes after a batch fails to get the write lock in time', async (t) => {

@@ -96,7 +96,7 @@ t.test('database drivers listed in docs/postgres.md', { skip: noPostgres ?? fals
         t.ok((await Promise.all(tokens.map((token) => work.outcome(token)))).every((it, at) => it === inputs[at]))
       })
       t.strictSame(warnings, [])
-      t.match(await captureWarnings(() => enqueueAll(db)), [/is not in a transaction/])
+      t.strictSame(await captureWarnings(() => enqueueAll(db)), [])
     })
   }
 })

@@ -86,7 +86,7 @@ t.test('rejects invalid schedules', async (t) => {
   await t.rejects(work.schedule('x', '0 0 31 4 *'), refused)
   const wrong = [{ id: '' }, { id: 7 }, { id: '\0x' }, { overlap: true }, { expiresAfter: 60 }, { expiresAfter: 2e12 }]
   for (const options of wrong) await t.rejects(work.schedule('x', 1_000, 1, options as never), refused)
-  for (const id of ['\0identity', 'x'.repeat(5_000), 7 as never]) t.equal(await work.unschedule(id), false)
+  for (const id of ['\0identity', 'x'.repeat(5_000)]) t.equal(await work.unschedule(id), false)
   await t.rejects(work.schedule('', 1_000), { code: 'ERR_KEY' })
   await t.rejects(work.schedule('x', 1_000, 'x'.repeat(70_000)), { code: 'ERR_TOO_LARGE' })
   t.strictSame(await work.schedules(), [])

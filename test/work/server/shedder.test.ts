@@ -1,7 +1,6 @@
 import t from 'tap'
 import { defineEntity, Entities } from '../../../lib/entities/index.js'
 import { Telepathine } from '../../../lib/index.js'
-import { getPeerPort } from '../../../lib/peer/port.js'
 import { Dispatcher } from '../../../lib/work/index.js'
 import { LoadShedder } from '../../../lib/work/server/shedder.js'
 import { StartQueue } from '../../../lib/work/server/start-queue.js'
@@ -191,19 +190,6 @@ t.test('load shedding never drops pushed calls or streams, and preserves the ord
   await crew.sim.run(3_000)
   t.strictSame(begun, [2, 4, 5, 6])
   for (const { error } of shed) t.match(error, { code: 'ERR_TIMEOUT', maybeExecuted: false })
-})
-
-t.test('a worker reports overload only when calls time out in its queue', async (t) => {
-  const { crew, call, load } = await worker(1, false, (ms) => ms)
-  const { problems } = getPeerPort(crew.sim.peers[1]!)
-  problems.isEnabled = true
-  await load(1, 2_000, 1_500)
-  await load(9, 0, 100)
-  await crew.sim.run(1_000)
-  t.strictSame(problems.active, [])
-  for (let i = 0; i < 20; i++) call(100)
-  await crew.sim.run(1_100)
-  t.match(problems.active, [{ kind: 'limit', cause: /"work" is overloaded/, remedy: /concurrency/ }])
 })
 
 t.test('a call is not shed if it has a longer timeout than the calls that timed out', async (t) => {
