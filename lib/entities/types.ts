@@ -106,14 +106,14 @@ export interface EntitiesOptions {
   /** Whether this peer hosts entities. If `false`, it can only call and listen to them. Default: `true`. */
   host?: boolean | undefined
   /**
-   * How long an unresponsive peer keeps its entities, in milliseconds, from 500 to 600,000. Applies only with a queue.
-   * Default: 5,000.
+   * How long an unresponsive peer keeps its entities, in milliseconds, from 500 to 600,000. A host must have a
+   * queue to set it. Default: 5,000.
    */
   leaseMS?: number | undefined
   /**
    * Whether to wait for the previous owner's lease to expire even if its port refuses connections. This prevents stale
-   * reads when a firewall blocks a live host, but failover from a killed peer then takes about `leaseMS`. Applies only
-   * with a queue. Default: `false`.
+   * reads when a firewall blocks a live host, but failover from a killed peer then takes about `leaseMS`. A host must
+   * have a queue to set it. Default: `false`.
    */
   waitForLease?: boolean | undefined
   /**
@@ -124,7 +124,7 @@ export interface EntitiesOptions {
   /** The maximum number of waiting calls per entity. Additional calls fail with `ERR_BUSY`. Default: 10,000. */
   maxWaiting?: number | undefined
   /**
-   * The maximum encoded size of one entity's state in bytes, up to 760 KiB. Without a queue, it is also capped at a
+   * The maximum encoded size of one entity's state in bytes, up to 760 KiB. Without a queue, it also can't exceed a
    * quarter of the dispatcher's `maxPayloadBytes`. Storing a larger state fails with `ERR_TOO_LARGE`. Default: 512 KiB.
    */
   maxStateBytes?: number | undefined

@@ -73,7 +73,7 @@ async function withStandby(hasQueue = true) {
   const other = hasQueue ? await openQueue('memory:') : undefined
   await captureWarnings(async () => {
     const { options } = cluster
-    cluster.options = { ...options, hasQueue }
+    cluster.options = hasQueue ? options : { ...options, hasQueue, entities: {} }
     cluster.install(cluster.sim.add(), other)
     cluster.options = options
     await cluster.sim.run(6_000)

@@ -4,7 +4,6 @@ import t from 'tap'
 import type { LockRequest } from '../../lib/queue/engine.js'
 import { Queue } from '../../lib/queue/queue.js'
 import { type LockOptions, openQueue } from '../../lib/work/index.js'
-import { captureWarnings } from '../fixtures/warnings.js'
 import { folder, peerWith } from '../work/fixtures/queued.js'
 import { VirtualClock } from '../work/fixtures/ticks.js'
 import { lockContract } from './fixtures/lock-contract.js'
@@ -22,11 +21,11 @@ t.test('lock() rejects invalid names, functions and options', async (t) => {
   const queue = await openQueue(`file:${await folder(t)}`)
   t.teardown(() => queue.close())
   const act = (): boolean => t.fail('called')
-  for (const name of ['', 'x'.repeat(201), 7 as never]) {
+  for (const name of ['', 'x'.repeat(201), '\ud83d', 7 as never]) {
     await t.rejects(queue.lock(name, act), { code: 'ERR_KEY', message: /^lock name must be/ })
   }
   await t.rejects(queue.lock('x', 'act' as never), { code: 'ERR_OPTION', message: /^lock function must be/ })
-  for (const options of [{ wait: -1 }, { wait: 'long' }, { ttl: 1 }, { signal: {} }, 5, null] as LockOptions[]) {
+  for (const options of [{ wait: -1 }, { wait: 'long' }, { ttl: 1 }, { signal: {} }, 5] as LockOptions[]) {
     await t.rejects(queue.lock('x', act, options), { code: 'ERR_OPTION' })
   }
 })
@@ -55,11 +54,4 @@ t.test('if the engine does not support locks, the error lists the engines that d
   )
   const { work } = await peerWith(t, queue)
   t.throws(() => work.lead('x', () => 1), refused)
-})
-
-t.test('a lock name with a lone surrogate works, with a warning', async (t) => {
-  const queue = await memoryQueue().open()
-  t.teardown(() => queue.close())
-  t.strictSame(await captureWarnings(() => queue.lock('\ud83d\ude00', () => 1)), [])
-  t.match(await captureWarnings(() => queue.lock('\ud83d', () => 1)), [/lone surrogate/])
 })

@@ -377,17 +377,17 @@ t.test('an abort signal cancels outcome() while a large result is being read', a
 t.test('the error for an invalid option names the option, the allowed values and the given value', async (t) => {
   const { peer, work } = await peerWith(t, await openQueue('memory:'))
   const bad: [object, RegExp][] = [
-    [{ attempts: 0 }, /^attempts must be an integer from 1 to 1000, got 0$/],
+    [{ attempts: 0 }, /^option attempts must be an integer from 1 to 1000, got 0$/],
     [{ delay: -1 }, /delay/],
     [{ backoff: 'x' }, /backoff/],
-    [{ priority: 11 }, /^priority must be an integer from 0 to 10, got 11$/],
+    [{ priority: 11 }, /^option priority must be an integer from 0 to 10, got 11$/],
     [{ expiresAt: NaN }, /expiresAt/],
     [{ key: '' }, /key/],
-    [{ dedupe: '' }, /^dedupe must be a well-formed string/],
-    [{ dedupe: 'a', key: 'b' }, /^key must be omitted with dedupe/],
-    [{ dedupe: 'a', after: ['x'.repeat(24)] }, /^after must be omitted with dedupe/],
-    [{ dedupe: 'a', replace: 1 }, /^replace must be/],
-    [{ key: 'a', replace: true }, /^replace must be omitted unless dedupe/],
+    [{ dedupe: '' }, /^option dedupe must be a well-formed string/],
+    [{ dedupe: 'a', key: 'b' }, /^option key must be omitted with dedupe/],
+    [{ dedupe: 'a', after: ['x'.repeat(24)] }, /^option after must be omitted with dedupe/],
+    [{ dedupe: 'a', replace: 1 }, /^option replace must be/],
+    [{ key: 'a', replace: true }, /^option replace must be omitted unless dedupe/],
     [{ ttl: 1 }, /unknown option ttl/],
   ]
   for (const [options, message] of bad) {

@@ -90,7 +90,7 @@ t.test('invalid input over HTTP gets a 400 response, and serve() accepts only a 
   work.serve('order', () => 1, { input: schemas.zod })
   const answer = await ask(peer, '/jobs/order', { method: 'POST', json: invalid })
   t.match(answer, { status: 400, json: { error: { code: 'ERR_VALUE', message, data } } })
-  for (const input of [null, { type: 'object' }, { a: z.string() }, z.string]) {
+  for (const input of [true, { type: 'object' }, { a: z.string() }, z.string]) {
     t.throws(() => work.serve('other', () => 1, { input }), { code: 'ERR_OPTION', message: /a Standard Schema/ })
   }
 })
