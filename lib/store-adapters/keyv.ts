@@ -1,6 +1,6 @@
 import { describeValue, invalidArgument, redactedError } from '../common/arguments.js'
 import { encodeValue } from '../common/codec/values.js'
-import { rejectOptions } from '../common/extra-arguments.js'
+import { checkNoExtraArguments } from '../common/extra-arguments.js'
 import { errorCodeOf } from '../common/thrown.js'
 import { reportToAllPeers } from '../common/warnings.js'
 import { maxValueBytes } from '../queue/stores/limits.js'
@@ -41,7 +41,7 @@ export interface KeyvStore {
  * @throws A `TelepathineError` with code `ERR_OPTION` if `store` isn't a store.
  */
 export function keyvStore(store: Store): KeyvStore {
-  rejectOptions('keyvStore()', arguments[1], 'pass them to Keyv')
+  checkNoExtraArguments('keyvStore()', [...arguments].slice(1), 'pass options to Keyv')
   return new KeyvAdapter(checkStore('keyvStore', store))
 }
 

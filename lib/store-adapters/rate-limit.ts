@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto'
 import { describeValue, invalidArgument } from '../common/arguments.js'
 import { TelepathineError } from '../common/errors.js'
-import { rejectOptions } from '../common/extra-arguments.js'
+import { checkNoExtraArguments } from '../common/extra-arguments.js'
 import { errorMessage } from '../common/thrown.js'
 import { reportToAllPeers } from '../common/warnings.js'
 import type { Store } from '../queue/stores/store.js'
@@ -48,7 +48,11 @@ export interface RateLimitStore {
  */
 export function rateLimitStore(store: Store): RateLimitStore {
   const counts = checkStore<RateLimitCount>('rateLimitStore', store)
-  rejectOptions('rateLimitStore()', arguments[1], 'pass windowMs to rateLimit(), and use the store name as the prefix')
+  checkNoExtraArguments(
+    'rateLimitStore()',
+    [...arguments].slice(1),
+    'pass windowMs to rateLimit(), and use the store name as the prefix',
+  )
   let windowMs: number | undefined
   // express-rate-limit 8 only logs an error from `init`, so requests must fail too, or they would use the wrong window.
   let initError: TelepathineError | undefined

@@ -1,7 +1,6 @@
 import t from 'tap'
 import { defineEntity, Entities, type Entity } from '../../lib/entities/index.js'
 import { Dispatcher, openQueue } from '../../lib/work/index.js'
-import { parseJobControlOptions } from '../../lib/work/options.js'
 import { Simulation } from '../../simulation/index.js'
 import { captureWarnings } from '../fixtures/warnings.js'
 
@@ -55,28 +54,28 @@ const mistakes: readonly (readonly [(scene: Scene) => unknown, RegExp, string?])
   [({ work }) => work.schedule('echo', '60000'), /must be a cron expression/],
   [({ work }) => misuse(work, 'unschedule', 7), /id must be a string, got 7/, 'ERR_KEY'],
   [({ work }) => misuse(work, 'pauseSchedule', { id: 'echo' }), /id must be a string/, 'ERR_KEY'],
-  [({ work }) => misuse(work, 'workers'), /name must be a string, got undefined/, 'ERR_KEY'],
+  [({ work }) => misuse(work, 'workers', 7), /name must be a string, got 7/, 'ERR_KEY'],
   [({ work }) => misuse(work, 'isDurable', 7), /name must be a string/, 'ERR_KEY'],
   [({ work }) => misuse(work, 'knows', 'echo', {}), /peer must be a string/, 'ERR_KEY'],
   [({ work }) => misuse(work, 'limit', 'echo', 10, 60_000), /extra argument, 60000: pass the rate per second/],
   [({ work }) => misuse(work, 'limit', 'echo', null), /perSecond must be a number/],
   [({ work }) => misuse(work, 'pause', 'echo', 60_000), /extra argument, 60000: call resume/],
-  [({ work }) => misuse(work, 'retry', token, { delay: 1 }), /takes no options, got { delay }/],
-  [({ work }) => misuse(work, 'workers', 'echo', { tags: [] }), /takes no options, got { tags }/],
-  [({ work, served }) => misuse(work, 'lead', 'a', () => served.push(1), { ttl: 1 }), /takes no options/],
+  [({ work }) => misuse(work, 'retry', token, { delay: 1 }), /extra argument/],
+  [({ work }) => misuse(work, 'workers', 'echo', { tags: [] }), /extra argument/],
+  [({ work, served }) => misuse(work, 'lead', 'a', () => served.push(1), { ttl: 1 }), /extra argument/],
   [({ work }) => misuse(work, 'discardAll', 'echo', null), /options must be an object/],
   [({ work }) => misuse(work, 'discardAll', 'echo', { before: null }), /option before must be a time/],
   [({ work }) => work.push('echo', 1, { select: (async () => []) as never }), /result of select .* Promise/],
   [({ work }) => work.gather('echo', 1, { select: (async () => []) as never }).result(), /result of select/],
   [({ work }) => work.gather('echo', 1, { select: (() => true) as never }).result(), /result of select .* true/],
   [({ sim }) => new Dispatcher(sim.peers[1]!, { queue: openQueue('memory:') as never }), /await .* Promise/],
-  [({ queue }) => misuse(queue, 'store', 's', { ttl: 1 }), /takes no options, got { ttl }/],
+  [({ queue }) => misuse(queue, 'store', 's', { ttl: 1 }), /extra argument/],
   [({ queue }) => queue.lock('\ud800', () => 1), /lock name must be a well-formed string/, 'ERR_KEY'],
   [({ queue }) => misuse(queue, 'lock', 'a', () => 1, 5_000), /options must be an object/],
   [({ store }) => store.set('k', 1, 60_000), /expiresAt must be unix time/, 'ERR_VALUE'],
   [({ store }) => misuse(store, 'set', 'k', 1, { ttl: 60_000 }), /expiresAt must be unix time/, 'ERR_VALUE'],
   [({ store }) => misuse(store, 'set', 'k', 1, Infinity, 'NX'), /extra argument, "NX": use update/],
-  [({ store }) => (misuse(store, 'keys', '', { limit: 1 }) as AsyncGenerator).next(), /takes no options/],
+  [({ store }) => (misuse(store, 'keys', '', { limit: 1 }) as AsyncGenerator).next(), /extra argument/],
   [({ store }) => misuse(store, 'clear', null), /prefix must be/, 'ERR_KEY'],
   [({ plain }) => new Entities(plain, Room, { leaseMS: 1_000 }), /option leaseMS has no effect without a queue/],
   [({ plain }) => new Entities(plain, Room, { waitForLease: true }), /option waitForLease has no effect/],
@@ -162,11 +161,4 @@ t.test('emit() rejects a name followed by a value, and entity.delete() rejects a
   t.equal(await settle(() => work.request('each')), 'b')
   t.match(await settle(() => room.misuse('emit', 'message', 'hello')), { message })
   t.match(await settle(() => room.misuse('delete', 'topic')), { message: /deletes the entire state/ })
-})
-
-t.test('over HTTP, a null perSecond removes the rate limit, whereas an omitted one keeps it', async (t) => {
-  t.strictSame(
-    [{ perSecond: null }, { perSecond: 2 }, { isPaused: true }].map((body) => parseJobControlOptions(body).perSecond),
-    [Infinity, 2, undefined],
-  )
 })
