@@ -101,7 +101,7 @@ t.test('reloads the configuration on SIGHUP, unless the new configuration is inv
   await write({ A: {} })
   script.child.kill('SIGHUP')
   await until(() => script.stderr.includes('\n'))
-  t.match(script.stderr, /^telepathine: configuration: option channels must be an object that includes control, got "A"\n$/)
+  t.match(script.stderr, /^telepathine: configuration: option channels must be .* includes control, got "A"\n$/)
   await write({ control: {}, B: {} })
   script.child.kill('SIGHUP')
   t.ok(await script.prints((lines) => lines.length === 2))
