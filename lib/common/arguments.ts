@@ -64,21 +64,6 @@ export function redactAndTruncate(text: string, maxLength = 100): string {
 const maxRedactLength = 16_384
 
 /**
- * Rejects options, a time limit or a callback passed to a method that has no parameter for them. Anything else is
- * allowed, so that the method can itself be a callback, which `Array.prototype.map` calls with two extra arguments.
- *
- * @param count the number of parameters that the method has
- * @throws TelepathineError `ERR_OPTION`
- */
-export function rejectExtraArgument(method: string, given: ArrayLike<unknown>, count: number): void {
-  if (given.length !== count + 1) return
-  const extra = given[count]
-  if (typeof extra !== 'number' && typeof extra !== 'function' && extra?.constructor !== Object) return
-  const got = `${describeValue(extra)} as argument ${count + 1}`
-  throw new TelepathineError('ERR_OPTION', `${method}() has no options, time limit or callback, got ${got}: remove it`)
-}
-
-/**
  * Validates the key or name in a lookup. A missing one is allowed and finds nothing, but a number or object could never
  * match a stored string.
  *

@@ -1,5 +1,4 @@
 import { invalidArgument } from '../common/arguments.js'
-import { omitUndefined } from '../common/options.js'
 import type { CallOptions, Dispatcher, EnqueueOptions } from '../work/index.js'
 import { parseCallSettings } from '../work/options.js'
 import { HTTPError } from './errors.js'
@@ -75,7 +74,7 @@ export function getEnqueueOptions(exchange: Exchange): EnqueueOptions {
     const remedy = `remove it, or make a direct call with ${durable.name}: false`
     throw ineffectiveParameter(timeout, 'on a task that is enqueued', remedy)
   }
-  return omitUndefined({ key: exchange.get(key), delay: exchange.get(delay), attempts: exchange.get(attempts) })
+  return { key: exchange.get(key), delay: exchange.get(delay), attempts: exchange.get(attempts) }
 }
 
 /**
@@ -83,14 +82,14 @@ export function getEnqueueOptions(exchange: Exchange): EnqueueOptions {
  * sent before the call can fail.
  */
 export function getCallOptions(exchange: Exchange): CallOptions {
-  const options = omitUndefined({
+  const options = {
     timeout: exchange.get(timeout),
     target: exchange.get(target),
     tags: exchange.get(tags),
     select: exchange.get(select),
     idempotent: exchange.get(idempotent),
     key: exchange.get(key),
-  })
+  }
   parseCallSettings(options)
   if (options.select === 'all' && !isPush(exchange)) {
     const unused = options.key === undefined ? options.idempotent && idempotent : key

@@ -48,7 +48,7 @@ export interface PubSub {
  */
 export function pubsub(peer: Telepathine): PubSub
 export function pubsub(peer: Telepathine, ...extra: unknown[]): PubSub {
-  checkNoExtraArguments('pubsub(peer)', extra)
+  checkNoExtraArguments('pubsub(peer)', extra, 0)
   const port = getPeerPort(peer)
   return port.getOrCreate(pubsub, () => createPubSub(port))
 }
@@ -66,7 +66,7 @@ function createPubSub(port: PeerPort): PubSub {
   })
   return {
     subscribe(channel, listener, ...extra: unknown[]) {
-      checkNoExtraArguments('subscribe(channel, listener)', extra)
+      checkNoExtraArguments('subscribe(channel, listener)', extra, 0)
       checkChannel(channel)
       checkFunction('listener', listener)
       const deliver = (message: unknown, event: string): void => {
@@ -83,7 +83,7 @@ function createPubSub(port: PeerPort): PubSub {
       })
     },
     async publish(channel, message, ...extra: unknown[]) {
-      checkNoExtraArguments('publish(channel, message)', extra, 'send a single message, and await the result')
+      checkNoExtraArguments('publish(channel, message)', extra, 0, 'send a single message, and await the result')
       checkChannel(channel)
       port.peer.say(channel, message, { newcomers: false })
       const own = subscribers.find(channel)

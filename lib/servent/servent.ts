@@ -142,7 +142,7 @@ export class Servent extends EventEmitter {
    */
   connect(port: number | string, host?: string): this
   connect(port: number | string, host?: string, ...extra: unknown[]): this {
-    checkNoExtraArguments('connect(port, host)', extra, 'listen for the peer event instead')
+    checkNoExtraArguments('connect(port, host)', extra, 0, 'listen for the peer event instead')
     this.addPeer(formatAddress(parseHost(host ?? '127.0.0.1'), port as number))
     return this
   }

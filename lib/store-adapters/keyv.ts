@@ -41,7 +41,7 @@ export interface KeyvStore {
  * @throws A `TelepathineError` with code `ERR_OPTION` if `store` isn't a store.
  */
 export function keyvStore(store: Store): KeyvStore {
-  checkNoExtraArguments('keyvStore()', [...arguments].slice(1), 'pass options to Keyv')
+  checkNoExtraArguments('keyvStore()', arguments, 1, 'pass options to Keyv')
   return new KeyvAdapter(checkStore('keyvStore', store))
 }
 

@@ -50,7 +50,8 @@ export function rateLimitStore(store: Store): RateLimitStore {
   const counts = checkStore<RateLimitCount>('rateLimitStore', store)
   checkNoExtraArguments(
     'rateLimitStore()',
-    [...arguments].slice(1),
+    arguments,
+    1,
     'pass windowMs to rateLimit(), and use the store name as the prefix',
   )
   let windowMs: number | undefined

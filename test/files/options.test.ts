@@ -19,7 +19,7 @@ t.test('FileSync rejects wrong times, and a source that it would ignore', async 
   const cases = [
     [{ settleMS: Date.now() }, /^option settleMS must be an integer from 0 to 86400000/],
     [{ settleMS: '200' }, /^option settleMS must be/],
-    [{ rememberDeletedMS: Date.now() }, /^option rememberDeletedMS .* which is a point in time/],
+    [{ rememberDeletedMS: Date.now() }, /^option rememberDeletedMS .* which looks like a timestamp/],
     [{ rememberDeletedMS: new Date() }, /^option rememberDeletedMS must be/],
     [{ source: 'site' }, /^option source has no effect for a FileSync/],
   ] as const

@@ -130,6 +130,15 @@ t.test('a configured token is required for writes, and also for reads with the p
   t.doesNotThrow(() => guard.checkAccess(asking({ authorization: 'bearer long-secret' }), reading))
 })
 
+t.test('a private peer without a token allows nobody to read or write, even on loopback', async (t) => {
+  const guard = new Guard({ ...local, token: undefined, private: true })
+  for (const route of [reading, writing]) {
+    t.throws(() => guard.checkAccess(asking({}), route), { status: 401, message: /private and has no token/ })
+  }
+  t.equal(guard.writeAccess, 'never')
+  t.doesNotThrow(() => guard.checkAccess(asking({}), { writes: false, open: true }))
+})
+
 t.test('quotes around a token are ignored', async (t) => {
   for (const [own, given] of [
     ['"long-secret"', 'long-secret'],

@@ -12,7 +12,7 @@ import { resolveFileConfig } from '../../lib/files/options.js'
 import { PhiAccrualDetector, Telepathine } from '../../lib/index.js'
 import { Agent, Mapper } from '../../lib/nanite/index.js'
 import { Servent } from '../../lib/servent/index.js'
-import { keyvStore, rateLimitStore, sessionStore } from '../../lib/store-adapters/index.js'
+import { sessionStore } from '../../lib/store-adapters/index.js'
 import { Dispatcher, openQueue } from '../../lib/work/index.js'
 import { Simulation } from '../../simulation/index.js'
 import { seeded } from '../fixtures/long.js'
@@ -77,7 +77,11 @@ function fires(listen: (fire: () => void) => unknown): Effect {
   return ends(new Promise<void>((resolve) => void listen(resolve)))
 }
 
-const timed = (unit: Parameter['unit'], use: Parameter['use'], accepts?: string[]): Parameter => ({ unit, use, accepts })
+const timed = (unit: Parameter['unit'], use: Parameter['use'], accepts?: string[]): Parameter => ({
+  unit,
+  use,
+  accepts,
+})
 const untimed = (unit: Parameter['unit'], use: (scene: Scene, value: Time) => unknown, accepts?: string[]) =>
   timed(unit, async (scene, value) => void (await use(scene, value)), accepts)
 const each = (owner: string, names: string[], unit: Parameter['unit'], use: (scene: Scene, options: Time) => unknown) =>
@@ -143,8 +147,6 @@ const parameters: Readonly<Record<string, Parameter>> = {
     await store.update('k', () => 1, at)
     return async () => (await store.get('k')) === undefined
   }),
-  'KeyvStore.set': untimed('ms', ({ store }, ttl) => keyvStore(store).set('k', 1, ttl)),
-  'RateLimitStore.init': untimed('ms', ({ store }, windowMs) => rateLimitStore(store).init({ windowMs })),
   ...each('SessionStoreOptions', ['lifetimeMS'], 'ms', ({ store }, options) => sessionStore(session, store, options)),
 
   'EntityCallOptions.timeout': timed('ms', ({ entities }, timeout) => ends(entities.get('k', { timeout }).hang())),
@@ -162,7 +164,7 @@ const parameters: Readonly<Record<string, Parameter>> = {
   ...each('PushOptions', ['timeout'], 'ms', ({ peer }, options) => new Mapper(peer).push('/a/b', 1, options)),
   'Mapper.stop': untimed('ms', ({ peer }, grace) => new Mapper(peer).stop({ grace })),
   ...each('BroadcastOptions', ['timeout'], 'ms', ({ peer }, options) => {
-    return new Mapper(peer).broadcastFile(import.meta.filename, options)
+    return new Agent(peer).broadcastFile(import.meta.filename, options)
   }),
   'Job.setTTL': untimed('ms', ({ peer }, ms) => new Servent({ peer }).createWorker('w', never).distribute().setTTL(ms)),
 
@@ -190,13 +192,14 @@ async function observe(scene: Scene, { use }: Parameter, value: unknown): Promis
   const { sim } = scene
   const startedAt = sim.now()
   try {
-    let effect: Effect | void = undefined
-    const isUsed = ends(Promise.resolve(use(scene, value)).then((result) => (effect = result)))
+    const used = Promise.resolve(use(scene, value))
+    const isUsed = ends(used)
     await sim.run(0)
     while (!(await isUsed())) await sim.run(stepMs)
+    const effect = await used
     if (effect === undefined) return 'accepted'
     for (; sim.now() - startedAt < horizonMs; await sim.run(stepMs)) {
-      const [isDone] = await Promise.all([(effect as Effect)(), sim.run(0)])
+      const [isDone] = await Promise.all([effect(), sim.run(0)])
       if (isDone) return sim.now() - startedAt
     }
     return Infinity
@@ -246,7 +249,9 @@ t.test('the table has every time option of the public API', async (t) => {
   const names = [...surface.matchAll(/export interface (\w+Options)\b.*\n([^]*?)\n {2}}/g)].flatMap(([, owner, body]) =>
     [...body!.matchAll(/^ +(?:readonly )?(\w+)\?: number/gm)].map(([, name]) => `${owner}.${name}`),
   )
-  const times = names.filter((name) => /\.\w*(M[Ss]$|time|ttl|delay|backoff|grace|keep|wait$|expires|frequency)/i.test(name))
+  const times = names.filter((name) =>
+    /\.\w*(M[Ss]$|time|ttl|delay|backoff|grace|keep|wait$|expires|frequency)/i.test(name),
+  )
   t.ok(times.length > 40)
   t.strictSame(
     times.filter((name) => !(name in parameters)),

@@ -18,15 +18,15 @@ import { Simulation } from '../../simulation/index.js'
 
 const surface = readFileSync(join(import.meta.dirname, 'surface/present.txt'), 'utf8')
 
-/** Returns an object with every field of the given public interfaces set to `undefined`. */
-function unset(...interfaces: readonly string[]): Record<string, undefined> {
+/** Returns an object with every field of the given public interfaces set to `value`. */
+function fill(value: null | undefined, ...interfaces: readonly string[]): Record<string, undefined> {
   const names = interfaces.flatMap((name) => {
     const [, body = ''] = new RegExp(`export interface ${name}\\b.*\\n([^]*?)\\n  }`).exec(surface) ?? []
     const found = body.match(/(?<=^ +(readonly )?)\w+(?=\??:)/gm)
     if (found === null) throw new Error(`the surface has no interface ${name}`)
     return found
   })
-  return Object.fromEntries(names.map((name) => [name, undefined]))
+  return Object.fromEntries(names.map((name) => [name, value as undefined]))
 }
 
 const readers: Readonly<Record<string, (options: object) => unknown>> = {
@@ -69,43 +69,47 @@ const readers: Readonly<Record<string, (options: object) => unknown>> = {
   },
 }
 
-t.test('an option set to undefined is equivalent to omitting it', async (t) => {
-  for (const [names, read] of Object.entries(readers)) t.strictSame(read(unset(...names.split(' '))), read({}), names)
-})
+for (const value of [undefined, null]) {
+  const unset = (...interfaces: readonly string[]) => fill(value, ...interfaces)
 
-t.test('apps, adapters, maps and streams accept options set to undefined', async (t) => {
-  const peer = new Simulation({ peers: 1 }).add()
-  const privateKey = generateKeyPairSync('ed25519').privateKey.export({ type: 'pkcs8', format: 'pem' }).toString()
-  const packed = { sha256: 'a'.repeat(64), bytes: 1, unpackedBytes: 1, files: 1 }
-  const deployment = { app: 'a', version: 1, cluster: 'a', privateKey }
-  t.strictSame(
-    deployApp(packed, { ...unset('DeployOptions'), ...deployment }).signed,
-    deployApp(packed, deployment).signed,
-  )
-  t.doesNotThrow(() => new Servent({ ...unset('TelepathineOptions'), peer }))
-  t.doesNotThrow(() => new NCAgent(unset('NCAgentOptions')))
-  t.doesNotThrow(() => createAdapter(peer, unset('SocketIOAdapterOptions')))
-  t.doesNotThrow(() => peer.map('a', unset('SharedMapOptions')))
-  t.doesNotThrow(() => peer.watch('a', unset('StreamOptions')).end())
-  await new AppHost(peer, unset('AppHostOptions')).stop()
-})
+  t.test(`an option set to ${value} is equivalent to omitting it`, async (t) => {
+    for (const [names, read] of Object.entries(readers)) t.strictSame(read(unset(...names.split(' '))), read({}), names)
+  })
 
-t.test('jobs, schedules and locks accept options set to undefined', async (t) => {
-  const sim = new Simulation({ peers: 1 })
-  const queue = await openQueue('memory:', unset('QueueOptions'))
-  const dispatcher = new Dispatcher(sim.add(), { queue })
-  dispatcher.serve('a', () => 7, { durable: true })
-  await sim.run(100)
-  const results = (async () => {
-    await dispatcher.schedule('a', 60_000, 1, unset('ScheduleOptions'))
-    const token = await dispatcher.enqueue('a', 1, unset('EnqueueOptions'))
-    return [
-      await dispatcher.outcome(token, unset('OutcomeOptions')),
-      (await dispatcher.schedules()).map(({ id, missed, overlap }) => [id, missed, overlap]),
-      (await dispatcher.jobs('a', unset('JobsOptions'))).jobs,
-      await queue.lock('a', () => 8, unset('LockOptions')),
-    ]
-  })()
-  await sim.run(2_000)
-  t.strictSame(await results, [7, [['a', 'last', 'allow']], [], 8])
-})
+  t.test(`apps, adapters, maps and streams accept options set to ${value}`, async (t) => {
+    const peer = new Simulation({ peers: 1 }).add()
+    const privateKey = generateKeyPairSync('ed25519').privateKey.export({ type: 'pkcs8', format: 'pem' }).toString()
+    const packed = { sha256: 'a'.repeat(64), bytes: 1, unpackedBytes: 1, files: 1 }
+    const deployment = { app: 'a', version: 1, cluster: 'a', privateKey }
+    t.strictSame(
+      deployApp(packed, { ...unset('DeployOptions'), ...deployment }).signed,
+      deployApp(packed, deployment).signed,
+    )
+    t.doesNotThrow(() => new Servent({ ...unset('TelepathineOptions'), peer }))
+    t.doesNotThrow(() => new NCAgent(unset('NCAgentOptions')))
+    t.doesNotThrow(() => createAdapter(peer, unset('SocketIOAdapterOptions')))
+    t.doesNotThrow(() => peer.map('a', unset('SharedMapOptions')))
+    t.doesNotThrow(() => peer.watch('a', unset('StreamOptions')).end())
+    await new AppHost(peer, unset('AppHostOptions')).stop()
+  })
+
+  t.test(`jobs, schedules and locks accept options set to ${value}`, async (t) => {
+    const sim = new Simulation({ peers: 1 })
+    const queue = await openQueue('memory:', unset('QueueOptions'))
+    const dispatcher = new Dispatcher(sim.add(), { queue })
+    dispatcher.serve('a', () => 7, { durable: true })
+    await sim.run(100)
+    const results = (async () => {
+      await dispatcher.schedule('a', 60_000, 1, unset('ScheduleOptions'))
+      const token = await dispatcher.enqueue('a', 1, unset('EnqueueOptions'))
+      return [
+        await dispatcher.outcome(token, unset('OutcomeOptions')),
+        (await dispatcher.schedules()).map(({ id, missed, overlap }) => [id, missed, overlap]),
+        (await dispatcher.jobs('a', unset('JobsOptions'))).jobs,
+        await queue.lock('a', () => 8, unset('LockOptions')),
+      ]
+    })()
+    await sim.run(2_000)
+    t.strictSame(await results, [7, [['a', 'last', 'allow']], [], 8])
+  })
+}

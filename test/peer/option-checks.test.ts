@@ -118,7 +118,7 @@ t.test('an invalid option throws an error that gives its name, the allowed value
     [{ transport: {} }, /transport/],
     [Promise.resolve({}), /options must be an object, got an instance of Promise/],
     [{ addressMap: new Map([['a', 'b']]) }, /addressMap must be .*, got an instance of Map/],
-    [{ forgetAfterMS: Date.now() + 60_000 }, /forgetAfterMS must be .*, which is a point in time/],
+    [{ forgetAfterMS: Date.now() + 60_000 }, /forgetAfterMS must be .*, which looks like a timestamp/],
     [[], /options must be .*, got an array/],
   ]
   for (const [options, message] of wrong) {
@@ -148,6 +148,10 @@ t.test('errors about network keys and certificates do not leak secrets', async (
   const one = certificatesOf('one')
   const wrong: [unknown, RegExp][] = [
     [{ network: 'Tr0ub4dor&3' }, /network must be a string of 16 characters or more.*, got a key of 11 characters/],
+    [{ network: '${TELEPATHINE_KEY}' }, /^option network contains a placeholder/],
+    [{ network: ['Tr0ub4dor&3 is long enough', '"$(NETWORK_KEY_NEXT)"'] }, /^option network contains a placeholder/],
+    [{ http: { token: '$HTTP_TOKEN' } }, /^option http\.token contains a placeholder/],
+    [{ http: { token: String(undefined) } }, /^option http\.token contains a placeholder/],
     [{ network: [] }, /network must be .*, got a list of 0/],
     [{ network: Array.from({ length: 9 }, (_, i) => `Tr0ub4dor&3 number ${i}`) }, /a list of 9/],
     [{ network: ['Tr0ub4dor&3 is long enough', 7] }, /network must be .*, got a number/],

@@ -42,7 +42,7 @@ type Scene = Awaited<ReturnType<typeof setUp>>
 const mistakes: readonly (readonly [(scene: Scene) => unknown, RegExp, string?])[] = [
   [({ work }) => work.enqueue('echo', 1, { delay: yearMs + 1 }), /option delay must be at most .* \(one year\)/],
   [({ work }) => work.enqueue('echo', 1, { delay: Infinity }), /option delay must be at most/],
-  [({ work }) => work.enqueue('echo', 1, { delay: Date.now() }), /option delay .* a point in time/],
+  [({ work }) => work.enqueue('echo', 1, { delay: Date.now() }), /option delay .* looks like a timestamp/],
   [({ work }) => work.enqueue('echo', 1, { backoff: yearMs + 1 }), /option backoff must be at most/],
   [({ work }) => work.schedule('echo', 1_000, 1, { backoff: Infinity }), /option backoff must be at most/],
   [({ work }) => work.enqueue('echo', 1, { after: '' as never }), /option after must be an array of tokens/],

@@ -1,5 +1,4 @@
 import { invalidArgument } from '../../common/arguments.js'
-import { omitUndefined } from '../../common/options.js'
 import { HTTPError } from '../errors.js'
 import { MessageStream } from '../message-stream.js'
 import { booleanParameter, durationParameter, type Parameter } from '../parameters.js'
@@ -40,7 +39,7 @@ export function eventRoutes(port: PeerPort, closing: AbortSignal): Route[] {
       requestBody: {},
       responses: { 202: null },
       handler: async (exchange) => {
-        const options = omitUndefined({ durationMS: exchange.get(duration), newcomers: exchange.get(newcomers) })
+        const options = { durationMS: exchange.get(duration), newcomers: exchange.get(newcomers) }
         const data = await exchange.body()
         peer.say(exchange.parameter('name'), data, options)
         exchange.empty(202)

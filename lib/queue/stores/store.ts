@@ -64,7 +64,7 @@ export class Store<V = unknown> {
    */
   async set(key: string, value: V, expiresAt?: number): Promise<void> {
     checkString('key', key, 1, maxKeyBytes)
-    checkNoExtraArguments('store.set()', [...arguments].slice(3), 'use update() for a conditional write')
+    checkNoExtraArguments('store.set()', arguments, 3, 'use update() for a conditional write')
     const stored = this.#encode(value, this.#checkExpiry(expiresAt) ?? Infinity)
     await this.#keyQueues.add(this.name, key, { kind: 'set', value: stored })
   }
@@ -123,7 +123,7 @@ export class Store<V = unknown> {
    * added or deleted during iteration may or may not appear. All other keys appear exactly once.
    */
   async *keys(prefix = ''): AsyncGenerator<string, void, undefined> {
-    checkNoExtraArguments('store.keys()', [...arguments].slice(1), 'exit the loop to stop early')
+    checkNoExtraArguments('store.keys()', arguments, 1, 'exit the loop to stop early')
     prefix ??= ''
     checkString('prefix', prefix, 0, maxKeyBytes)
     await this.#keyQueues.waitForPending(this.name)
