@@ -51,7 +51,8 @@ export const dependenciesPlugin: Plugin = {
     return { code: `module.exports = process.getBuiltinModule('node:${name}')`, moduleType: 'js' }
   },
   transform(code, id) {
-    return id.endsWith(join('msgpackr', 'unpack.js')) ? keepByteOrderMarks(code) : null
+    // The fix moves no lines, so the source map stays valid.
+    return id.endsWith(join('msgpackr', 'unpack.js')) ? { code: keepByteOrderMarks(code), map: null } : null
   },
 }
 
