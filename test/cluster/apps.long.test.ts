@@ -137,7 +137,7 @@ t.test('the CLI deploys, calls and stops an app on three peers and a fourth that
   const unserved = await run(t, at('four'), 'send', `:${one}`, 'apps/wordcount/nothing', 'x')
   t.match(unserved, { code: 1, stderr: /^telepathine: no live peer serves "apps\/wordcount\/nothing"[^\n]*\n$/ })
 
-  t.match((await run(t, at('four'), 'stop', `:${late}`, 'apps/no/such')).stderr, /no\/such is unknown/)
+  t.match(await run(t, at('four'), 'stop', `:${late}`, 'apps/no/such'), { code: 1, stderr: /no\/such is unknown/ })
   const stop = await run(t, at('four'), 'stop', `:${late}`, counter)
   t.match(stop, { code: 0, stdout: /wordcount\/counter is stopped on 4 of 4 peers/ })
   const other = deployKeys()

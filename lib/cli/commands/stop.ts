@@ -1,6 +1,7 @@
 import type { Command } from 'commander'
 import { redactedError } from '../../common/arguments.js'
 import { parseAppName, type PeerAddress, integerInRange } from '../common/arguments.js'
+import type { PeerClient } from '../common/client.js'
 import { type PeerCommandOptions, peerCommand, formatExamples } from '../common/peer-command.js'
 import { printJSON, Progress } from '../common/output.js'
 import { waitForRollout, createRolloutClient, printRolloutSummary } from '../common/rollout.js'
@@ -23,13 +24,7 @@ export function stop(program: Command): void {
       ) => {
         const app = parseAppName(path)
         const client = createRolloutClient(address, command)
-        const { apps } = (await client.request('/apps')) as { apps: readonly { name: string }[] }
-        const names = apps.map(({ name }) => name)
-        if (!names.includes(app))
-          throw redactedError(
-            'ERR_KEY',
-            `${app} is unknown to ${client.name}, which has ${names.join(', ') || 'no apps'}`,
-          )
+        await checkAppIsKnown(client, app)
         const { order } = (await client.request(`/apps/${app}`, { method: 'DELETE' })) as { order: string }
         const timeoutMs = options.timeout * 1_000
         const rollout = await waitForRollout(
@@ -46,4 +41,16 @@ export function stop(program: Command): void {
         if (!rollout.complete) throw new Error(`${app} has not stopped on all peers`)
       },
     )
+}
+
+/** Rejects an app that was never started, because a mistyped name would leave the intended app running. */
+async function checkAppIsKnown(client: PeerClient, app: string): Promise<void> {
+  const listApps = async (): Promise<string[]> =>
+    ((await client.request('/apps')) as { apps: readonly { name: string }[] }).apps.map(({ name }) => name)
+  if ((await listApps()).includes(app)) return
+  // A peer that is still joining doesn't know the apps yet. This route responds once it has joined.
+  await client.request(`/apps/${app.slice(0, app.indexOf('/'))}`)
+  const names = await listApps()
+  if (names.includes(app)) return
+  throw redactedError('ERR_KEY', `${app} is unknown to ${client.name}, which has ${names.join(', ') || 'no apps'}`)
 }

@@ -120,8 +120,9 @@ t.test('--state lists the jobs in a given state, and --discard cancels a running
   const { next } = JSON.parse(json.stdout) as { next: string }
   t.equal(first.stdout.split('\n').at(-2), `more: --from ${next}`)
   t.equal((await run('later', '--state', 'delayed', '--from', next)).stdout.split('\n').length, 3, 'the last job')
-  t.strictSame(nameless, { code: 1, stdout: '', stderr: 'telepathine: missing job name; add it after <host:port>\n' })
-  t.match(stateless, { code: 1, stderr: 'telepathine: --from requires --state\n' })
+  t.strictSame(nameless, { code: 2, stdout: '', stderr: 'telepathine: missing job name; add it after <host:port>\n' })
+  t.match(stateless, { code: 2, stderr: '--from has no effect without --state' })
+  t.match(await run('later', '--discard', 'token'), { code: 2, stderr: 'the job name has no effect with a token' })
   t.match(await run('--discard', token), { code: 0 })
   await t.rejects(work.outcome(token), { code: 'ERR_ABORTED' })
 })
@@ -184,7 +185,7 @@ t.test('lists dead letters newest first with an escaped stack trace, and --disca
   t.equal(counted.stdout, 'would discard 101\n')
   t.match(refused, [
     { code: 1, stderr: /before must be a time/ },
-    { code: 1, stderr: /require --discard-all/ },
+    { code: 2, stderr: /without --discard-all/ },
   ])
   t.equal((await run('mail', '--discard-all')).stdout, 'discarded 101\n')
 })

@@ -20,6 +20,7 @@ t.test('lists, runs, pauses, resumes and removes schedules', async (t) => {
   const { stdout } = await run('--run', 'a/b')
   t.equal(await work.outcome(stdout.trim()), 'done')
   t.match((await run()).stdout, /^a\/b .* done$/m)
+  t.match(JSON.parse((await run('--run', 'a/b', '--json')).stdout), { token: String })
   t.strictSame(await run('--pause', 'a/b'), { code: 0, stdout: '', stderr: '' })
   t.match((await run()).stdout, /^a\/b .* paused /m)
   t.match(await run('--resume', 'a/b'), { code: 0 })

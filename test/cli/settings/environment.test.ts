@@ -35,7 +35,13 @@ t.test('variables that belong to Kubernetes, other commands or the application a
 })
 
 t.test("an env file's byte order mark is removed, and UTF-16 is rejected", async (t) => {
-  const env = { '\uFEFFTELEPATHINE_CONFIG': 'file', '\uFEFFA': 'file', A: 'shell', '\uFEFF# note\nB': 'b', ' \n# C': 'c' }
+  const env = {
+    '\uFEFFTELEPATHINE_CONFIG': 'file',
+    '\uFEFFA': 'file',
+    A: 'shell',
+    '\uFEFF# note\nB': 'b',
+    ' \n# C': 'c',
+  }
   repairEnvFileNames(env)
   t.match(env, { TELEPATHINE_CONFIG: 'file', A: 'shell', B: 'b', C: undefined })
   t.throws(() => repairEnvFileNames({ '\uFFFD\uFFFDT': '' }), { code: 'ERR_OPTION', message: /UTF-16.*as UTF-8/ })
