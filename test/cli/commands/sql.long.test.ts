@@ -28,7 +28,7 @@ t.test('the printed SQL lets a role without DDL privileges run jobs', { skip: no
 })
 
 t.test('prints no SQL for an invalid queue name', async (t) => {
-  const stderr = /^telepathine: queue name must be 1 to 32 letters/
+  const stderr = /^telepathine: option name must be 1 to 32 letters/
   const result = await telepathine(t, ['sql', 'a"b'])
   t.match(result, { code: 1, stderr })
   t.equal(result.stdout, '')
