@@ -292,7 +292,7 @@ t.test('if the data directory cannot be created, the error names the path and th
   const data = join(t.testdir({ file: '' }), 'file', 'data')
   const { code, stderr } = await telepathine(t, ['peer', ':0', '--data', data])
   t.equal(code, 1)
-  t.match(stderr, /^telepathine: cannot write to the data folder .*data: .*; set --data or TELEPATHINE_DATA/)
+  t.match(stderr, /option --data: cannot write to the data folder .*data: .*; set --data or TELEPATHINE_DATA/)
 })
 
 t.test('peers discover each other through PostgreSQL and accept jobs', { skip: noPostgres ?? false }, async (t) => {
