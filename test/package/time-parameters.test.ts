@@ -163,8 +163,10 @@ const parameters: Readonly<Record<string, Parameter>> = {
   ...each('AgentOptions', ['ping_time', 'pingTime'], 'seconds', ({ peer }, options) => new Agent(peer, options)),
   ...each('PushOptions', ['timeout'], 'ms', ({ peer }, options) => new Mapper(peer).push('/a/b', 1, options)),
   'Mapper.stop': untimed('ms', ({ peer }, grace) => new Mapper(peer).stop({ grace })),
-  ...each('BroadcastOptions', ['timeout'], 'ms', ({ peer }, options) => {
-    return new Agent(peer).broadcastFile(import.meta.filename, options)
+  ...each('BroadcastOptions', ['timeout'], 'ms', async (_, options) => {
+    const sent = new Agent(new Telepathine(0)).broadcastFile(import.meta.filename, options)
+    // The peer was never started, so valid options lead to another error.
+    await sent.catch((error: unknown) => isArgumentError(error) && Promise.reject(error))
   }),
   'Job.setTTL': untimed('ms', ({ peer }, ms) => new Servent({ peer }).createWorker('w', never).distribute().setTTL(ms)),
 
