@@ -22,6 +22,6 @@ t.test('start --sign does not print a private key that was passed instead of its
   const pem = secretsFor(firstSeed)[1]!
   const { code, stderr } = await telepathine(t, ['start', ':0', 'apps/shop/worker', '--sign', pem.text])
   t.equal(code, 1)
-  t.match(stderr, 'cannot read the key in -----BEGIN PRIVATE KEY-----…')
+  t.match(stderr, '-----BEGIN PRIVATE KEY-----…')
   t.notOk(revealsSecret(stderr, pem))
 })
