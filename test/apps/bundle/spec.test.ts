@@ -43,7 +43,7 @@ t.test('reads the settings from package.json', async (t) => {
   const usual = { concurrency: 32, queue: 1_024, memoryMB: 512, idleMS: 2_000, serialization: 'json' }
   t.strictSame(await config('{}'), usual)
   t.match(await config('{"telepathine":{"concurrency":1,"idleMS":0}}'), { concurrency: 1, idleMS: 0 })
-  const foreign = String.raw`{"author":"J\ufffdrgen","lint":"\b","lint":12345678901234567890,"telepathine":{"queue":null}}`
+  const foreign = String.raw`{"author":"J\ufffdrgen","a":"\b","a":12345678901234567890,"telepathine":{"queue":null}}`
   t.strictSame(await config(foreign), usual, 'the fields of other tools are not checked')
   for (const wrong of [
     '{"telepathine":4}',
