@@ -191,7 +191,7 @@ export class Reply {
    *
    * @throws An `Error` if a response has already been sent.
    */
-  error(message: string, code?: string | number): this {
+  error(message: string, code: string | number = 1_000): this {
     this.#markSent()
     this.#deps.reject(Object.assign(new Error(message), { code: code ?? 1_000 }))
     return this

@@ -120,7 +120,7 @@ export class Servent extends EventEmitter {
    *   `ERR_ADDRESS`.
    */
   listen(port?: number | string, callback?: () => unknown): this
-  listen(port?: number | string, host?: string | (() => unknown), callback?: () => unknown): this {
+  listen(port: number | string = 0, host?: string | (() => unknown), callback?: () => unknown): this {
     if (typeof host === 'function') return this.listen(port, undefined, host)
     const onListening = checkOptionalFunction('callback', callback)
     if (this.#mesh !== undefined) throw new TelepathineError('ERR_BUSY', 'already listening; call close() first')
@@ -141,7 +141,7 @@ export class Servent extends EventEmitter {
    * @throws A `TelepathineError` with code `ERR_ADDRESS`.
    */
   connect(port: number | string, host?: string): this
-  connect(port: number | string, host?: string, ...extra: unknown[]): this {
+  connect(port: number | string, host = '127.0.0.1', ...extra: unknown[]): this {
     checkNoExtraArguments('connect(port, host)', extra, 0, 'listen for the peer event instead')
     this.addPeer(formatAddress(parseHost(host ?? '127.0.0.1'), port as number))
     return this

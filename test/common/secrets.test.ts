@@ -159,7 +159,7 @@ t.test('redacting takes linear time', async (t) => {
 t.test('an error shows only the length of a long string passed in place of an object or boolean', async (t) => {
   t.throws(() => checkFlag('private', 'open sesame'), { message: /true or false, got a string of 11 characters$/ })
   t.throws(() => checkFlag('private', 'yes'), { message: /got "yes"$/ })
-  t.throws(() => new OptionReader([]).read('open sesame'), { message: /an object, got a string of 11 characters$/ })
+  t.throws(() => new OptionReader({}).read('open sesame'), { message: /an object, got a string of 11 characters:/ })
 })
 
 t.test("redactError() hides a secret in a system error's output, but keeps its code and path properties", async (t) => {

@@ -357,3 +357,12 @@ t.test('stopping or crashing at any point while loading persistShared data cause
   }
   t.strictSame(sim.violations, [])
 })
+
+t.test('a peer can be crashed or restarted while it is still starting', async (t) => {
+  const sim = new Simulation({ peers: 3 })
+  await sim.run(1_000)
+  for (const index of [0, 0, 1]) sim.restart(index)
+  sim.crash(1)
+  await sim.run(10_000)
+  t.strictSame(sim.peers[0]!.livePeers(), [sim.peers[2]!.name])
+})

@@ -83,8 +83,8 @@ export class Actor {
 
   /** Sends a fire-and-forget request to other actors. See {@link Mapper.push}. */
   push(type: string, payload?: unknown, how?: How<PushOptions>): boolean | 'offline'
-  push(type: string, ...given: readonly unknown[]): boolean | 'offline' {
-    return getActorHost(this).mapper.push(type, ...given)
+  push(type: string, payload: unknown = '', ...given: readonly unknown[]): boolean | 'offline' {
+    return getActorHost(this).mapper.push(type, payload, ...given)
   }
 }
 
