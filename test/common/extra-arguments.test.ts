@@ -1,9 +1,18 @@
 import t from 'tap'
 import { checkNoExtraArguments } from '../../lib/common/extra-arguments.js'
 
-t.test('accepts the arguments that signals and array methods pass to a callback', async (t) => {
-  for (const extra of [[], [undefined], [null], ['SIGTERM', 15], [new Event('abort')], [0, ['item']]])
-    t.doesNotThrow(() => checkNoExtraArguments('close()', extra))
+t.test('accepts the arguments that signals, array methods, promises and hooks pass to a callback', async (t) => {
+  for (const extra of [
+    [],
+    [undefined],
+    [null],
+    ['SIGTERM', 15],
+    [new Event('abort')],
+    [0, ['item']],
+    [new Error('failed')],
+    [new (class Hook {})()],
+  ])
+    t.doesNotThrow(() => checkNoExtraArguments('close()', extra, 0))
 })
 
 t.test("rejects any other argument, and doesn't quote a possible secret", async (t) => {
@@ -11,9 +20,10 @@ t.test("rejects any other argument, and doesn't quote a possible secret", async 
     [0, '0'],
     [false, 'false'],
     [{}, 'an object'],
+    [AbortSignal.abort(), 'an instance of AbortSignal'],
     ['s'.repeat(32), 'a string of 32 characters'],
   ] as const) {
     const message = `close() got an extra argument, ${shown}: remove it`
-    t.throws(() => checkNoExtraArguments('close()', [extra]), { code: 'ERR_OPTION', message })
+    t.throws(() => checkNoExtraArguments('close()', [extra], 0), { code: 'ERR_OPTION', message })
   }
 })

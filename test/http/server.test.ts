@@ -72,8 +72,8 @@ t.test('the newcomers and durationMS query parameters are passed to say()', asyn
   await ask(a, '/events/order:short?durationMS=0', { method: 'POST', json: 2 })
   await ask(a, '/events/order:long?durationMS=60000&newcomers=true', { method: 'POST', json: 3 })
   t.strictSame(say.args, [
-    ['order:new', 1, { newcomers: false }],
-    ['order:short', 2, { durationMS: 0 }],
+    ['order:new', 1, { durationMS: undefined, newcomers: false }],
+    ['order:short', 2, { durationMS: 0, newcomers: undefined }],
     ['order:long', 3, { durationMS: 60_000, newcomers: true }],
   ])
 })

@@ -64,7 +64,7 @@ export const deepSuites: Readonly<Record<string, readonly string[]>> = {
   ],
   'programs-commands': ['test/cli/'],
   'guides-install': ['test/readme.'],
-  'long-core': ['test/gossip/', 'test/host/', 'test/net/', 'test/common/', 'test/cluster/authority.'],
+  'long-core': ['test/gossip/', 'test/host/', 'test/common/', 'test/cluster/authority.'],
   'long-work': ['test/cluster/entities', 'test/work/', 'test/queue/', 'test/entities/'],
   'long-others': ['test/'],
 }

@@ -138,9 +138,9 @@ t.test('a wrong argument to a shutdown method rejects and stops nothing, even on
   const expectRejections = async (): Promise<void> => {
     for (const stop of stops) {
       for (const wrong of [20_000, true, { timeout: 1 }, { grace: '1' }])
-        await t.rejects(stop(wrong), { code: 'ERR_OPTION' })
+        await t.rejects(async () => stop(wrong), { code: 'ERR_OPTION' })
     }
-    await t.rejects(Reflect.apply(resign, undefined, [{ grace: 1 }]), { code: 'ERR_OPTION' })
+    t.throws(() => Reflect.apply(resign, undefined, [{ grace: 1 }]), { code: 'ERR_OPTION' })
   }
   await settle(() => undefined)
   await expectRejections()

@@ -1,7 +1,7 @@
 import { refSystemTimers } from '../../common/async/timers.js'
 import { raceTimeout } from '../../common/async/wait.js'
 import { TelepathineError } from '../../common/errors.js'
-import type { CallOptions, Dispatcher, GatherOptions, GatherOutcome } from '../../work/index.js'
+import type { CallOptions, Dispatcher, GatherOutcome } from '../../work/index.js'
 import { HTTPError, toHTTPError } from '../errors.js'
 import { sendJobOutcome, discardJob, enqueueTask, looksLikeJobId, progressParameter } from '../durable-tasks.js'
 import type { Exchange } from '../exchange.js'
@@ -186,9 +186,8 @@ class Task {
   }
 
   #callAllWorkers(signal: AbortSignal): ReturnType<Dispatcher['gather']> {
-    const { timeout, idempotent: _, ...rest } = this.#options
-    const options: GatherOptions = { ...rest, signal, ...(timeout !== undefined && { ttl: timeout }) }
-    return this.#work.gather(this.#name, this.input, options)
+    const { select, target, tags, timeout } = this.#options
+    return this.#work.gather(this.#name, this.input, { select, target, tags, signal, ttl: timeout })
   }
 }
 

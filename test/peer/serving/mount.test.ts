@@ -47,7 +47,7 @@ t.test("the peer handles requests under http.path, and the application's server 
   const headers = { authorization }
   t.match(await ask(peer, '/cluster/state/key', { method: 'PUT', json: 1, headers }), { status: 204 })
   t.match(await ask(peer, '/cluster/state/key', { headers }), { json: { value: 1 } })
-  t.match(await ask(peer, `http://127.0.0.1:${peer.port}/cluster/peers?x`, { headers }), { json: [{ self: true }] })
+  t.match(await ask(peer, `http://127.0.0.1:${peer.port}/cluster/peers?_=1`, { headers }), { json: [{ self: true }] })
   for (const path of ['/', '/peers', '/clusters', '/x/cluster/peers', '/?/cluster/', '/%63luster/peers']) {
     t.equal((await ask(peer, path)).text, `GET ${path} `)
   }

@@ -239,7 +239,7 @@ t.test('a job is aborted when the grace period expires, even if the queue is unr
   t.ok(hasStopped)
 })
 
-t.test('a second stop() ignores an invalid argument and returns the same promise', async (t) => {
+t.test('a second stop() from a signal listener returns the same promise', async (t) => {
   const { sim, peer, work } = await setUp()
   for (const layer of [new Agent(peer), new Mapper(peer), { stop: work.serve('echo', String) }, work]) {
     const stopped = layer.stop()
