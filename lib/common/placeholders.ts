@@ -12,7 +12,13 @@ const bareVariablePattern = /^(?:\$[A-Z_]{2,}\d?|\$[A-Za-z][A-Za-z\d]*(?:_[A-Z]+
 /** The end of the error message for a setting that contains a placeholder. It omits the value, which can be secret. */
 export const placeholderMistake = 'contains a placeholder, which is not expanded: replace it with the actual value'
 
-/** Whether a setting contains a variable that its author expected to be expanded. */
-export function hasPlaceholder(text: string, segments: readonly string[] = [text]): boolean {
-  return placeholderPattern.test(text) || segments.some((segment) => bareVariablePattern.test(segment))
+/** Whether a path, URL or name contains a variable that its author expected to be expanded. */
+export function hasPlaceholder(text: string): boolean {
+  return placeholderPattern.test(text) || text.split(/[\\/:@=,.-]/).some((segment) => bareVariablePattern.test(segment))
+}
+
+/** Like {@link hasPlaceholder}, for a key or token, which has no segments. */
+export function isPlaceholderSecret(text: string): boolean {
+  // `undefined` and `[object Promise]` come from converting an unset variable or a promise to text.
+  return placeholderPattern.test(text) || bareVariablePattern.test(text) || /^(undefined|\[object \w+])$/.test(text)
 }

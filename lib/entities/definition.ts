@@ -1,6 +1,7 @@
 import { describeValue, invalidArgument } from '../common/arguments.js'
 import { TelepathineError } from '../common/errors.js'
 import { checkFunction, integerFrom, isOptionsObject, OptionReader } from '../common/options.js'
+import { checkNoExtraArguments } from '../common/extra-arguments.js'
 import { checkDuration } from '../common/time/times.js'
 import type { CloseReason, Entity, EntityDefinition, EntityType } from './types.js'
 
@@ -48,6 +49,7 @@ export function defineEntity<State = undefined, Methods = object, Event = unknow
   name: string,
   definition: EntityDefinition<State, Methods, Event>,
 ): EntityType<Methods, Event> {
+  checkNoExtraArguments('defineEntity()', arguments, 2, 'put all options in the definition')
   if (typeof name !== 'string' || !/^[\w.:-]{1,100}$/.test(name)) {
     throw invalidArgument('name', name, '1 to 100 letters, digits, -, _, . or :', 'ERR_KEY')
   }

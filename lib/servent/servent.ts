@@ -3,7 +3,7 @@ import { outsideRequest } from '../common/async/context.js'
 import { toError } from '../common/thrown.js'
 import { createDebug } from '../common/debug.js'
 import { describeValue, invalidArgument, redactedError } from '../common/arguments.js'
-import { checkNoExtraArguments, checkOptionalFunction } from '../common/extra-arguments.js'
+import { checkOptionalFunction, limitArguments } from '../common/extra-arguments.js'
 import { isOptionsObject, unlessSignal } from '../common/options.js'
 import { systemClock } from '../common/time/clock.js'
 import { TelepathineError } from '../common/errors.js'
@@ -140,9 +140,7 @@ export class Servent extends EventEmitter {
    * @param host The other servent's host. Default: `127.0.0.1`.
    * @throws A `TelepathineError` with code `ERR_ADDRESS`.
    */
-  connect(port: number | string, host?: string): this
-  connect(port: number | string, host = '127.0.0.1', ...extra: unknown[]): this {
-    checkNoExtraArguments('connect(port, host)', extra, 0, 'listen for the peer event instead')
+  connect(port: number | string, host = '127.0.0.1'): this {
     this.addPeer(formatAddress(parseHost(host ?? '127.0.0.1'), port as number))
     return this
   }
@@ -457,3 +455,15 @@ export class Servent extends EventEmitter {
     if (!this.#emit('error', error)) warnUnhandledError(error)
   }
 }
+
+limitArguments(Servent.prototype, {
+  listen: 3,
+  connect: [2, 'listen for the peer event instead'],
+  addPeer: 1,
+  removePeer: 1,
+  close: 1,
+  destroy: 1,
+  createWorker: 2,
+  expose: 2,
+  broadcastInvoke: 3,
+})

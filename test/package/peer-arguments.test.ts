@@ -31,6 +31,8 @@ const mistakes: readonly (readonly [call: (peer: Untyped) => unknown, code: stri
   [(peer) => peer.presence('p', { ttl: 1 }), 'ERR_OPTION', /^presence\(\) got an extra argument/],
   [(peer) => peer.presence('p').track('a', {}, 5_000), 'ERR_OPTION', /^track\(\) got an extra argument/],
   [(peer) => peer.map('m').setDefault('k', 1, Date.now()), 'ERR_OPTION', /^setDefault\(\) got an extra argument/],
+  [(peer) => peer.getRemote('k'), 'ERR_KEY', /^key must be a string, got undefined/],
+  [(peer) => peer.set('k', 2, Date.now() * 1_000), 'ERR_VALUE', /^expiresAt must be unix time in milliseconds/],
   [(peer) => peer.get(7), 'ERR_KEY', /^key must be a string, got 7/],
   [(peer) => peer.getRemote({ name: peer.name }, 'k'), 'ERR_KEY', /^peer must be a string, got an object/],
   [(peer) => peer.map('m').get(7), 'ERR_KEY', /got 7/],
@@ -79,8 +81,8 @@ t.test('null selects the default of an optional argument', async (t) => {
 t.test('a lookup with a missing key finds nothing', async (t) => {
   const peer: Untyped = new Telepathine(0)
   for (const key of [undefined, null]) {
-    const found = [peer.get(key), peer.getRemote(key, key), peer.map('m').get(key), peer.map('m').has(key)]
-    t.strictSame([...found, peer.presence('p').get(key)], [undefined, undefined, undefined, false, []])
+    const found = [peer.getRemote(key, 'k'), peer.map('m').get(key), peer.map('m').has(key)]
+    t.strictSame([...found, peer.presence('p').get(key)], [undefined, undefined, false, []])
   }
 })
 

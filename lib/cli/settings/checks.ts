@@ -1,7 +1,7 @@
 import { redactedError } from '../../common/arguments.js'
 import { checkPath } from '../../common/disk/paths.js'
 import { trimAndUnquote } from '../../common/disk/text-files.js'
-import { hasPlaceholder, placeholderMistake } from '../../common/placeholders.js'
+import { hasPlaceholder, isPlaceholderSecret, placeholderMistake } from '../../common/placeholders.js'
 import { parseFileUrl } from '../../queue/file-url.js'
 import { type Setting, extractStrings } from './setting.js'
 
@@ -12,7 +12,7 @@ import { type Setting, extractStrings } from './setting.js'
  * @throws TelepathineError `ERR_OPTION`
  */
 export function checkSettingValue(setting: Setting): void {
-  const { name, label, value, shape, isDirectory } = setting
+  const { label, value, shape } = setting
   if (shape === 'json' && typeof value === 'object' && value !== null) {
     for (const [key, inner] of Object.entries(value)) {
       checkSettingValue({ ...setting, label: `${label}.${key}`, value: inner })
@@ -23,9 +23,13 @@ export function checkSettingValue(setting: Setting): void {
   const mistake = findListMistake(setting) ?? texts.map((text) => findTextMistake(setting, text)).find(Boolean)
   if (mistake !== undefined) throw redactedError('ERR_OPTION', `${label} ${mistake}`)
   for (const text of texts) {
-    const path = isDirectory ? text : name === 'queue' ? parseFileUrl(text)?.written : undefined
+    const path = toPath(setting, text)
     if (path !== undefined) checkPath(label, path)
   }
+}
+
+function toPath({ name, isDirectory }: Setting, text: string): string | undefined {
+  return isDirectory ? text : name === 'queue' ? parseFileUrl(text)?.written : undefined
 }
 
 function findListMistake({ name, value, shape }: Setting): string | undefined {
@@ -35,10 +39,12 @@ function findListMistake({ name, value, shape }: Setting): string | undefined {
   return isKeyless ? 'is an empty list: add a key from telepathine keygen, or remove the setting' : undefined
 }
 
-function findTextMistake({ name, shape }: Setting, given: string): string | undefined {
+function findTextMistake(setting: Setting, given: string): string | undefined {
+  const { name, shape } = setting
   const text = trimAndUnquote(given)
-  const segments = name === 'network' || name === 'token' ? [text] : text.split(/[\\/:@=,.-]/)
-  if (hasPlaceholder(text, segments)) return placeholderMistake
+  const isPlaceholder = name === 'network' || name === 'token' ? isPlaceholderSecret : hasPlaceholder
+  // `checkPath` handles a path, because existing data may be stored under the placeholder's name.
+  if (toPath(setting, given) === undefined && isPlaceholder(text)) return placeholderMistake
   // Seeds can be comma-separated, and a cluster's first peer can have none.
   if (shape === 'json' || name === 'seed' || name === 'seeds') return undefined
   if (text === '') return 'is empty: fill it in, or remove it'

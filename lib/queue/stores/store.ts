@@ -2,7 +2,7 @@ import { AsyncResource } from 'node:async_hooks'
 import { isThenable } from '../../common/arguments.js'
 import { decodeValue, encodeValue, toOwnedBytes } from '../../common/codec/values.js'
 import { TelepathineError } from '../../common/errors.js'
-import { checkNoExtraArguments } from '../../common/extra-arguments.js'
+import { checkNoExtraArguments, limitArguments } from '../../common/extra-arguments.js'
 import { checkFunction } from '../../common/options.js'
 import { checkTimestamp } from '../../common/time/times.js'
 import { requireCapability } from '../capabilities.js'
@@ -174,6 +174,15 @@ export class Store<V = unknown> {
     return value && (decodeValue(value.bytes) as V)
   }
 }
+
+limitArguments(Store.prototype, {
+  get: 1,
+  set: [3, 'use update() for a conditional write'],
+  delete: [1, 'call it once for each key'],
+  update: 3,
+  keys: [1, 'exit the loop to stop early'],
+  clear: 1,
+})
 
 function assertNotPromise(result: unknown, rule: string): void {
   if (!isThenable(result)) return

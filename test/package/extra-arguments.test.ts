@@ -1,0 +1,72 @@
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import t from 'tap'
+import ts from 'typescript'
+import { AppHost } from '../../lib/apps/index.js'
+import { Entities } from '../../lib/entities/index.js'
+import { FileShare } from '../../lib/files/share.js'
+import { Counter } from '../../lib/maps/counter.js'
+import { SharedMap } from '../../lib/maps/map.js'
+import { Presence } from '../../lib/maps/presence.js'
+import { Agent, Mapper } from '../../lib/nanite/index.js'
+import { NCAgent, NCServer } from '../../lib/netcluster/index.js'
+import { Queue } from '../../lib/queue/queue.js'
+import { Store } from '../../lib/queue/stores/store.js'
+import { Servent } from '../../lib/servent/index.js'
+import { Telepathine } from '../../lib/telepathine.js'
+import { Dispatcher } from '../../lib/work/index.js'
+import { Simulation } from '../../simulation/index.js'
+
+const surface = readFileSync(join(import.meta.dirname, 'surface/present.txt'), 'utf8')
+const source = ts.createSourceFile('surface.d.ts', surface, ts.ScriptTarget.Latest)
+
+const classes = {
+  ...{ Telepathine, SharedMap, Counter, Presence, Dispatcher, Queue, Store, Entities, Simulation },
+  ...{ AppHost, FileShare, Agent, Mapper, Servent, NCAgent, NCServer },
+}
+
+/** An extra argument can't change what a caller expects of these, or they follow the emitters that they extend. */
+const unlimited =
+  /^(toJSON|gossipNow|forEach|address|now|stats|differences|on|once|off|\w*(Any|[lL]istener\w*|[mM]any)|eventNames|waitFor)$/
+
+/** Returns the highest number of parameters of each method, among its overloads. A rest parameter counts as three. */
+function parameterCounts(owner: string): Map<string, number> {
+  const counts = new Map<string, number>()
+  const visit = (node: ts.Node): void => {
+    const isOwner = (ts.isClassDeclaration(node) || ts.isInterfaceDeclaration(node)) && node.name?.text === owner
+    if (!isOwner) return void ts.forEachChild(node, visit)
+    for (const member of node.members) {
+      if (!(ts.isMethodDeclaration(member) || ts.isMethodSignature(member)) || !ts.isIdentifier(member.name)) continue
+      const rest = member.parameters.find(({ dotDotDotToken }) => dotDotDotToken)
+      if (rest !== undefined && rest.name.getText(source) !== 'rest') continue
+      const count = member.parameters.length + (rest === undefined ? 0 : 2)
+      counts.set(member.name.text, Math.max(count, counts.get(member.name.text) ?? 0))
+    }
+  }
+  visit(source)
+  return counts
+}
+
+for (const [owner, { prototype }] of Object.entries(classes)) {
+  t.test(`every method of ${owner} rejects an extra argument before it does anything else`, async (t) => {
+    const methods = [...parameterCounts(owner)].filter(([name]) => !unlimited.test(name))
+    t.ok(methods.length > 0)
+    for (const [name, count] of methods) {
+      const given = [...Array.from({ length: count }), 'extra']
+      // The prototype has no private fields, so a method that gets past the check throws a TypeError.
+      const call = async () => Reflect.apply(Reflect.get(prototype, name), prototype, given)
+      await t.rejects(call, { code: 'ERR_OPTION', message: /got an extra argument, "extra"/ }, name)
+    }
+  })
+}
+
+t.test('methods still work as callbacks of collections and signals', async (t) => {
+  const peer = new Telepathine(0)
+  const [map, counter] = [peer.map('m'), peer.counter('c')]
+  for (const key of 'abc') map.set(key, 1)
+  ;['a'].forEach(map.delete.bind(map))
+  new Set(['b']).forEach(map.delete.bind(map))
+  ;[1, 2].forEach(counter.add.bind(counter))
+  t.strictSame([[...map.keys()], counter.value], [['c'], 3])
+  await Reflect.apply(peer.stop.bind(peer), undefined, ['SIGTERM', 15])
+})
