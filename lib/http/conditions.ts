@@ -12,7 +12,7 @@ export const writeConditions = ['If-Match', 'If-None-Match'].map((name): Paramet
   schema: { type: 'string' },
   parse(text) {
     if (text === '*' || text.split(',').every((tag) => /^(W\/)?"[^"*]*"$/.test(tag.trim()))) return text
-    throw invalidArgument(name, text, '* without quotes, or ETags with their double quotes')
+    throw invalidArgument(name, text, 'a bare *, or ETags as received, including their own double quotes')
   },
 }))
 

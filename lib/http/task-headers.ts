@@ -31,7 +31,7 @@ const tags: Parameter<string[]> = {
 const select = choiceParameter('X-Telepathine-Select', ['p2c', 'least-loaded', 'random', 'round-robin', 'all'])
 const idempotent = booleanParameter('X-Telepathine-Idempotent')
 const durable = booleanParameter('X-Telepathine-Durable')
-const delay = durationParameter('X-Telepathine-Delay-Ms', 0, 365 * dayMs)
+const delay = durationParameter('X-Telepathine-Delay-Ms', 0, 366 * dayMs)
 const attempts = integerParameter('X-Telepathine-Attempts', 1, 1_000)
 
 /** The headers of the routes that run a task. */

@@ -1,6 +1,5 @@
 import type { IncomingHttpHeaders } from 'node:http'
 import { describeValue } from '../common/arguments.js'
-import { closestName } from '../common/options.js'
 import { HTTPError } from './errors.js'
 import type { Parameter } from './parameters.js'
 import type { Route } from './routes.js'
@@ -84,7 +83,7 @@ function describeQuery({ query, requestBody }: Route): string {
 
 function unsupportedHeaderError({ method, path, headers = [] }: Route, name: string): HTTPError {
   const known = headers.map((each) => each.name).filter((each) => each.toLowerCase().startsWith(headerPrefix))
-  const hint = name.startsWith(headerPrefix) && known.length > 0 ? `, or use ${closestName(name, known)}` : ''
+  const hint = name.startsWith(headerPrefix) && known.length > 0 ? `, or use one of ${known.join(', ')}` : ''
   return badRequest(`${method} ${path} does not support the header ${describeValue(name)}: remove it${hint}`)
 }
 

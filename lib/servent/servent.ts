@@ -4,11 +4,11 @@ import { toError } from '../common/thrown.js'
 import { createDebug } from '../common/debug.js'
 import { describeValue, invalidArgument, redactedError } from '../common/arguments.js'
 import { checkOptionalFunction, limitArguments } from '../common/extra-arguments.js'
-import { isOptionsObject, unlessSignal } from '../common/options.js'
+import { isOptionsObject, unlessListener } from '../common/options.js'
 import { systemClock } from '../common/time/clock.js'
 import { TelepathineError } from '../common/errors.js'
 import { parseSeed } from '../host/seed-addresses.js'
-import { formatAddress, parseAddress, parseHost, parsePort } from '../net/address/address.js'
+import { formatAddress, isLoopback, parseAddress, parseHost, parsePort } from '../net/address/address.js'
 import { checkOptions } from '../peer/option-checks.js'
 import type { TelepathineOptions } from '../peer/options.js'
 import { getPeerPort } from '../peer/port.js'
@@ -193,7 +193,7 @@ export class Servent extends EventEmitter {
    * @throws A `TelepathineError` with code `ERR_OPTION` if `callback` isn't a function. The servent stays open.
    */
   close(callback?: () => unknown): Promise<void> {
-    const onClosed = checkOptionalFunction('callback', unlessSignal(callback))
+    const onClosed = checkOptionalFunction('callback', unlessListener(callback))
     this.#startPromise = undefined
     if (this.#mesh !== undefined) this.#closePromise = this.#close(this.#mesh)
     if (onClosed !== undefined) void this.#closePromise.then(() => this.#callSafely(onClosed))
@@ -295,7 +295,7 @@ export class Servent extends EventEmitter {
       const own = parseAddress(given.name, 0).host
       if (port !== 0 && port !== given.port)
         throw redactedError('ERR_PORT', `port must match the peer's port, ${given.port}, got ${port}`)
-      if (host !== undefined && parseHost(host) !== own)
+      if (host !== undefined && parseHost(host) !== own && !(host === 'localhost' && isLoopback(own)))
         throw invalidArgument('host', host, `omitted or the peer's address, ${own}`, 'ERR_ADDRESS')
       return given
     }

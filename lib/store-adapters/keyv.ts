@@ -197,7 +197,7 @@ class KeyvAdapter implements KeyvStore {
  * Both are accepted, as with Redis.
  */
 function toExpiresAt(ttl: unknown): number | undefined {
-  if (ttl === undefined || ttl === null || Number.isNaN(ttl)) return undefined
+  if (ttl === undefined || ttl === null || ttl === false || Number.isNaN(ttl)) return undefined
   const ttlMs = typeof ttl === 'string' ? Number(ttl) : ttl
   if (typeof ttlMs !== 'number' || Number.isNaN(ttlMs)) throw invalidArgument('ttl', ttl, 'a number of milliseconds')
   return typeof ttl === 'string' && ttlMs === 0 ? undefined : Date.now() + ttlMs

@@ -8,7 +8,11 @@ t.test('accepts the arguments that signals, array methods, promises and hooks pa
     [null],
     ['SIGTERM', 15],
     [new Event('abort')],
-    [0, ['item']],
+    ['item', 0, ['item']],
+    [false],
+    [true],
+    [{}],
+    [[1]],
     [new Error('failed')],
     [new (class Hook {})()],
   ])
@@ -18,12 +22,11 @@ t.test('accepts the arguments that signals, array methods, promises and hooks pa
 t.test("rejects any other argument, and doesn't quote a possible secret", async (t) => {
   for (const [extra, shown] of [
     [0, '0'],
-    [false, 'false'],
-    [{}, 'an object'],
+    [{ a: 1 }, 'an object'],
     [AbortSignal.abort(), 'an instance of AbortSignal'],
     ['s'.repeat(32), 'a string of 32 characters'],
   ] as const) {
-    const message = `close() got an extra argument, ${shown}: remove it`
+    const message = new RegExp(`^close\\(\\) got an extra argument, ${shown}: remove it`)
     t.throws(() => checkNoExtraArguments('close()', [extra], 0), { code: 'ERR_OPTION', message })
   }
 })

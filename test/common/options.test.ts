@@ -1,3 +1,4 @@
+import { EventEmitter } from 'node:events'
 import t from 'tap'
 import { checkedByCaller, checkString, checkStringArray, integerFrom, OptionReader } from '../../lib/common/options.js'
 import { checkOptions, checkSayOptions, checkStopOptions } from '../../lib/peer/option-checks.js'
@@ -68,6 +69,13 @@ t.test('OptionReader reads known options from the prototype, and ignores unknown
   t.throws(() => strict.read(new Config()), { message: /^option drainMS must be/ })
 })
 
+t.test('an AbortController can serve as the options', async (t) => {
+  const controller = new AbortController()
+  const stream = new World().peer().watch('k', controller)
+  controller.abort()
+  t.ok(stream.hasEnded)
+})
+
 t.test('OptionReader rejects an unknown option and suggests the closest known one', async (t) => {
   t.throws(() => strict.read({ drain: 1 }), {
     code: 'ERR_OPTION',
@@ -82,7 +90,7 @@ t.test('OptionReader lists the known options if none resembles the unknown one',
       message: `unknown option ${name}: known options are drainMS, latencyMs, signal`,
     })
   }
-  t.throws(() => strict.read({ abortSignalOfCall: 1 }), { message: /: the nearest known is signal$/ })
+  t.throws(() => strict.read({ abortSignalOfCall: 1 }), { message: /: the nearest known is signal; known options are/ })
 })
 
 t.test('a peer accepts both Ms and MS suffixes in its options', async (t) => {
@@ -100,7 +108,7 @@ t.test('a peer accepts both Ms and MS suffixes in its options', async (t) => {
   t.ok(world.now - began >= 200, 'stop() drains')
 })
 
-t.test('stop() requires a finite timeoutMS, and works as a signal listener', async (t) => {
+t.test('stop() requires a finite timeoutMS, and works as a listener or hook', async (t) => {
   t.strictSame(checkStopOptions(undefined), {
     drainMS: 0,
     grace: undefined,
@@ -111,7 +119,7 @@ t.test('stop() requires a finite timeoutMS, and works as a signal listener', asy
   for (const timeoutMS of [Infinity, -1, NaN, '5']) {
     t.throws(() => checkStopOptions({ timeoutMS } as object), { code: 'ERR_OPTION', message: /^option timeoutMS must/ })
   }
-  for (const signal of ['SIGTERM', new Event('abort')])
+  for (const signal of ['SIGTERM', new Event('abort'), new Error('crash'), new EventEmitter(), { addHook() {} }])
     t.strictSame(checkStopOptions(signal as never), checkStopOptions())
 })
 

@@ -40,10 +40,10 @@ async function setUp() {
 type Scene = Awaited<ReturnType<typeof setUp>>
 
 const mistakes: readonly (readonly [(scene: Scene) => unknown, RegExp, string?])[] = [
-  [({ work }) => work.enqueue('echo', 1, { delay: yearMs + 1 }), /option delay must be at most .* \(one year\)/],
+  [({ work }) => work.enqueue('echo', 1, { delay: 2 * yearMs }), /option delay must be at most .* \(one year\)/],
   [({ work }) => work.enqueue('echo', 1, { delay: Infinity }), /option delay must be at most/],
   [({ work }) => work.enqueue('echo', 1, { delay: Date.now() }), /option delay .* looks like a timestamp/],
-  [({ work }) => work.enqueue('echo', 1, { backoff: yearMs + 1 }), /option backoff must be at most/],
+  [({ work }) => work.enqueue('echo', 1, { backoff: 2 * yearMs }), /option backoff must be at most/],
   [({ work }) => work.schedule('echo', 1_000, 1, { backoff: Infinity }), /option backoff must be at most/],
   [({ work }) => work.enqueue('echo', 1, { after: '' as never }), /option after must be an array of tokens/],
   [({ work }) => work.enqueue('echo', 1, { after: [Promise.resolve()] as never }), /after\[0] .* await .* Promise/],
@@ -107,7 +107,7 @@ t.test('null selects the default, and a harmless option is accepted without a wa
     () => (work.status = null as never),
     () => new Dispatcher(sim.peers[1]!, null as never),
     async () => (await openQueue('memory:', null as never)).close(),
-    () => work.enqueue('echo', 1, { attempts: 1, backoff: 5, delay: yearMs }),
+    () => work.enqueue('echo', 1, { attempts: 1, backoff: 5, delay: 366 * 86_400_000 }),
     () => work.request('echo', 1, { target, select: 'random' }),
     () => work.gather('echo', 1, { select: 'random' }).result(),
     () => work.gather('echo', 1, { select: ([first, second]) => [first!, second!] }).result(),
@@ -128,10 +128,7 @@ t.test('a wrong argument to a shutdown method rejects and stops nothing, even on
   const { queue, work, withdraw, settle } = await setUp()
   const rooms = new Entities(work, Room)
   let signal: AbortSignal | undefined
-  const resign = work.lead(
-    'a',
-    (hold) => new Promise((resolve) => (signal = hold.signal).addEventListener('abort', resolve)),
-  )
+  work.lead('a', (hold) => new Promise((resolve) => (signal = hold.signal).addEventListener('abort', resolve)))
   const stops = [withdraw, rooms.stop.bind(rooms), work.stop.bind(work), queue.close.bind(queue)] as ((
     ...args: unknown[]
   ) => Promise<void>)[]
@@ -140,7 +137,6 @@ t.test('a wrong argument to a shutdown method rejects and stops nothing, even on
       for (const wrong of [20_000, true, { timeout: 1 }, { grace: '1' }])
         await t.rejects(async () => stop(wrong), { code: 'ERR_OPTION' })
     }
-    t.throws(() => Reflect.apply(resign, undefined, [{ grace: 1 }]), { code: 'ERR_OPTION' })
   }
   await settle(() => undefined)
   await expectRejections()

@@ -32,6 +32,11 @@ function toPath({ name, isDirectory }: Setting, text: string): string | undefine
   return isDirectory ? text : name === 'queue' ? parseFileUrl(text)?.written : undefined
 }
 
+/** Metadata is the user's text, in which `$USD` or `${name}` can be intended. */
+function hasBracedVariable(text: string): boolean {
+  return /\$[{(][A-Z][A-Z\d_]+[:})]/.test(text)
+}
+
 function findListMistake({ name, value, shape }: Setting): string | undefined {
   if (!Array.isArray(value)) return undefined
   if (shape === 'single') return `must be a single value, got a list of ${value.length}: write it without brackets`
@@ -42,7 +47,8 @@ function findListMistake({ name, value, shape }: Setting): string | undefined {
 function findTextMistake(setting: Setting, given: string): string | undefined {
   const { name, shape } = setting
   const text = trimAndUnquote(given)
-  const isPlaceholder = name === 'network' || name === 'token' ? isPlaceholderSecret : hasPlaceholder
+  const isSecret = name === 'network' || name === 'token'
+  const isPlaceholder = isSecret ? isPlaceholderSecret : shape === 'json' ? hasBracedVariable : hasPlaceholder
   // `checkPath` handles a path, because existing data may be stored under the placeholder's name.
   if (toPath(setting, given) === undefined && isPlaceholder(text)) return placeholderMistake
   // Seeds can be comma-separated, and a cluster's first peer can have none.

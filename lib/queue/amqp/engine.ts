@@ -59,7 +59,7 @@ const chunkBytes = 256 << 10
 /** Maximum number of a job name's dead letters to load into memory when looking for the newest ones. */
 const maxDeadLettersScanned = 10_000
 
-const integer = [/^\d+$/, 'a non-negative integer'] as const
+const integer = [/^(\d+|0x[\da-f]+)$/i, 'a non-negative integer'] as const
 /** The query parameters that amqplib reads. */
 const urlParameters = {
   heartbeat: integer,

@@ -14,10 +14,10 @@ t.test('each mistake causes an error that names the setting, but no secret', asy
     ['network', 'is an empty list', []],
     ['token', 'must be a single value', [], [key, key]],
     ['data', 'is empty', '', ' ', '""'],
-    ['network', 'contains a placeholder', '${KEY}', '$KEY', '%KEY%', '$(KEY)', '{{ .key }}', [key, 'a${b:-SECRET}']],
-    ['token', 'contains a placeholder', '$K8S_TOKEN', '"${TOKEN}"\r'],
+    ['network', 'contains a placeholder', '${KEY}', '$KEY', '%KEY%', '$(KEY)', '{{ .key }}', [key, 'a${key:-SECRET}']],
+    ['token', 'contains a placeholder', '$K8S_TOKEN', '"${TOKEN}"\r', '$env:TOKEN', '<your-token>'],
     ['queue', 'contains a placeholder', 'postgres://me:SECRET@$HOST/db'],
-    ['data', 'contains a placeholder', '$HOME/state', '%APPDATA%\\state', '/data/${POD}/'],
+    ['data', 'must be a path without an unexpanded placeholder', '$HOME/state', '%APPDATA%\\state', '/data/${POD}'],
     ['seed', 'contains a placeholder', '${SEEDS}'],
     ['appEnv', 'is not split', 'A,B', ['A', 'C, D']],
     ['tag', 'is not split', 'a,b'],
@@ -38,12 +38,18 @@ t.test('a placeholder in nested JSON is reported with its path', async (t) => {
 t.test('valid settings are accepted', async (t) => {
   const valid = {
     network: [[key, key], 'k8$Qz,w{3}$AB/x%9f!Lm', '$Xk29fLq0Zr7TbW1', '~/0123456789abcdef', `"${key}"\r`],
-    token: ['pa$$WORD123', '$2b$10$N9qo8uLOickgx2ZMRZoMye', 'x7${Qa!9}Lm2#pR4'],
+    token: [
+      'pa$$WORD123',
+      '$2b$10$N9qo8uLOickgx2ZMRZoMye',
+      'x7${Qa!9}Lm2#pR4',
+      '2rqqt6g1_t$c$(w0)*f3',
+      'r$(kj9qzco)_2o{{a}}',
+    ],
     seed: [[], '', ':1,:2'],
     appEnv: [[], ['A', 'my.name']],
-    data: ['./~/state/', 'C:\\PROGRA~1\\a,b', '\\\\host\\C$\\state'],
+    data: ['./~/state/', './$HOME/state/', 'C:\\PROGRA~1\\a,b', '\\\\host\\C$\\state'],
     queue: ['postgres://me:pa$SWORD%C3%A4@host/db?a=b', 'nats://a:1,b:2', 'file:///queue', 'file:./"queue"/'],
-    metadata: [[], [1, 2], { note: '', price: '$5', tags: 'a,b', none: null }],
+    metadata: [[], [1, 2], { note: '', price: '$USD', template: '${name}', tags: 'a,b', none: null }],
   }
   for (const [name, values] of Object.entries(valid)) {
     for (const value of values) t.doesNotThrow(() => check(name, value), JSON.stringify(value))

@@ -1,3 +1,4 @@
+import { join, resolve } from 'node:path'
 import t from 'tap'
 import { checkPath, toLiteralPath } from '../../../lib/common/disk/paths.js'
 
@@ -7,6 +8,10 @@ const mistakes = {
   'control characters': ['/data\r', '/data\n', '\t/data', '/data\r/shared', 'data\r/', 'D:\temp'],
   '~': ['~', '~/', '~/data', '~me/data', '~\\data', '/app/~/data'],
   'a file: prefix': ['file:/data', 'file:///data/', 'file:data', 'FILE:./data', '/app/file:/data'],
+  'an unexpanded placeholder': ['${DATA}', '$HOME/data', '/data/${pod}', 'data-$USER', '%APPDATA%\\d', '/{{ .dir }}/d'],
+  'the text of a Boolean or an unset variable': ['false', 'undefined/data'],
+  'a URL scheme': ['postgres://host/db'],
+  'text that is not valid UTF-8': ['donn\uFFFDes'],
 }
 
 t.test('a mistaken path is rejected with its cause, and accepted in literal form', async (t) => {
@@ -26,6 +31,17 @@ t.test('ordinary paths are accepted', async (t) => {
   const lookalikes = ['~$report.docx', 'a~b', 'data~', 'file', 'file/x', 'files:x', 'profile:x', '/srv/file:x']
   const windows = ['C:\\Program Files\\data', 'C:\\PROGRA~1', 'F:data', '\\\\server\\share', '\\\\?\\C:\\data']
   for (const path of [...names, ...lookalikes, ...windows]) t.equal(checkPath('option data', path), path)
+})
+
+t.test("the working directory's own name is never a mistake", async (t) => {
+  const before = process.cwd()
+  process.chdir(join(t.testdir({ 'My project ': {} }), 'My project '))
+  try {
+    t.doesNotThrow(() => checkPath('option data', resolve('data')))
+    t.throws(() => checkPath('option data', resolve('"/data"')), { code: 'ERR_OPTION' })
+  } finally {
+    process.chdir(before)
+  }
 })
 
 t.test('a value that is not a path is rejected', async (t) => {
