@@ -112,6 +112,7 @@ t.test('the reference lists the members, events, options and error codes of the 
   const { text } = readPage('docs/reference.md')
   const read = (path: string): string => readFileSync(join(projectRoot, path), 'utf8')
   const options = read('lib/peer/options.ts').match(/interface TelepathineOptions \{.*?^\}/ms)?.[0] ?? ''
+  const events = read('lib/telepathine.ts').match(/interface TelepathineEvents \{.*?^\}/ms)?.[0] ?? ''
   const work = read('lib/work/types.ts')
   const ofWork = ['Call', 'ServeOptions', 'CallOptions', 'GatherOptions', 'DispatcherOptions'].map((name) => {
     return new RegExp(`interface ${name}[ <].*?^}`, 'ms').exec(work)?.[0] ?? ''
@@ -131,7 +132,7 @@ t.test('the reference lists the members, events, options and error codes of the 
     captured(section(title), /`([^`]+)`/g).flatMap((code) => code.split(/\W+/))
   const lists: Record<string, readonly [wanted: readonly string[], listed: readonly string[]]> = {
     'members of a peer': [membersOf(Telepathine.prototype), entries('Telepathine')],
-    events: [captured(read('lib/telepathine.ts'), /^  '?([\w:]+)'?: \[/gm), entries('Peer events')],
+    events: [captured(events, /^  '?([\w:]+)'?: \[/gm), entries('Peer events')],
     options: [fieldsOf(options), entries('Options')],
     'members of a dispatcher': [membersOf(Dispatcher.prototype), entries('Dispatcher')],
     'options of work': [ofWork.flatMap(fieldsOf), inCode('Dispatcher')],

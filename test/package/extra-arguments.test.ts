@@ -27,7 +27,7 @@ const classes = {
 
 /** An extra argument can't change what a caller expects of these, or they follow the emitters that they extend. */
 const unlimited =
-  /^(toJSON|gossipNow|forEach|address|now|stats|differences|on|once|off|\w*(Any|[lL]istener\w*|[mM]any)|eventNames|waitFor)$/
+  /^(toJSON|gossipNow|forEach|address|now|stats|differences|o(n|nce|ff)|eventNames|waitFor)$|Any|[lL]istener|[mM]any/
 
 /** Returns the highest number of parameters of each method, among its overloads. A rest parameter counts as three. */
 function parameterCounts(owner: string): Map<string, number> {

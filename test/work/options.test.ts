@@ -134,7 +134,7 @@ t.test('a wrong argument to a shutdown method rejects and stops nothing, even on
   ) => Promise<void>)[]
   const expectRejections = async (): Promise<void> => {
     for (const stop of stops) {
-      for (const wrong of [20_000, true, { timeout: 1 }, { grace: '1' }])
+      for (const wrong of [20_000, '20s', { timeout: 1 }, { grace: '1' }])
         await t.rejects(async () => stop(wrong), { code: 'ERR_OPTION' })
     }
   }

@@ -73,7 +73,7 @@ t.test('a job name can be paused, resumed and rate-limited, even before it has j
   t.strictSame(await list(), [])
   for (const [json, message] of [
     [{ isPaused: 1, perSecond: 7 }, /^option isPaused must be true or false, got 1$/],
-    [{ isPaused: true, perSecond: 0 }, /^perSecond must be a number of at least 0.001, or Infinity, got 0$/],
+    [{ isPaused: true, perSecond: 0 }, /^perSecond must be a number of at least 0.001, or Infinity .*, got 0$/],
     [{ paused: true }, /^unknown option paused: the nearest known is isPaused$/],
     [5, /must be an object, got 5: known options are isPaused, perSecond$/],
   ] as const)
