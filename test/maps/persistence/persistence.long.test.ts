@@ -177,7 +177,7 @@ for (const bytes of [10, 50_000]) {
   })
 }
 
-t.test("a permission error names the file's owner and the remedy", { skip: process.getuid?.() !== 0 }, async (t) => {
+t.test('a permission error names the path and the remedy', { skip: process.getuid?.() !== 0 }, async (t) => {
   const root = mkdtempSync(join(tmpdir(), 'owners-'))
   t.teardown(() => rmSync(root, { recursive: true }))
   chmodSync(root, 0o755)
@@ -198,9 +198,9 @@ t.test("a permission error names the file's owner and the remedy", { skip: proce
   const script = await spawn(t, new Disks(t), code)
   await script.ended
   t.match(script.lines, [
-    /^ERR_OPTION .*\.shared belongs to root and has mode 600; this process runs as UID 1000, .*chown -R 1000/,
-    /^ERR_OPTION .*owners-\w+ belongs to root and has mode 755; create .*data-new, and give .*UID 1000, access/,
-    /^EACCES .*own belongs to UID 1000 and has mode 400; .*chmod u\+rwX/,
+    /^ERR_OPTION .*\.shared'; this process runs as UID 1000, .*chown -R 1000/,
+    /^ERR_OPTION .*data-new'; this process runs as UID 1000, .*chown -R 1000/,
+    /^EACCES .*data\/own.*make the persistShared directory writable/,
   ])
 })
 
