@@ -12,7 +12,6 @@ t.test('accepts the arguments that signals, array methods, promises and hooks pa
     [false],
     [true],
     [{}],
-    [[1]],
     [new Error('failed')],
     [new (class Hook {})()],
   ])

@@ -25,11 +25,14 @@ const classes = {
   ...{ AppHost, FileShare, Agent, Mapper, Servent, NCAgent, NCServer },
 }
 
-/** An extra argument can't change what a caller expects of these, or they follow the emitters that they extend. */
-const unlimited =
-  /^(toJSON|gossipNow|forEach|address|now|stats|differences|o(n|nce|ff)|eventNames|waitFor)$|Any|[lL]istener|[mM]any/
+/** Lookups and `stop` are often used as callbacks, and an extra argument can't change what the others should do. */
+const unlimited = new Set([
+  ...'get has getRemote getRemoteKeys peek job isDurable knows app versions agents read stop'.split(' '),
+  ...'toJSON gossipNow forEach address now stats differences on once off eventNames waitFor'.split(' '),
+])
+const emitterMethodPattern = /Any|[lL]istener|[mM]any/
 
-/** Returns the highest number of parameters of each method, among its overloads. A rest parameter counts as three. */
+/** Returns the highest number of parameters of each method, among its overloads. */
 function parameterCounts(owner: string): Map<string, number> {
   const counts = new Map<string, number>()
   const visit = (node: ts.Node): void => {
@@ -39,7 +42,8 @@ function parameterCounts(owner: string): Map<string, number> {
       if (!(ts.isMethodDeclaration(member) || ts.isMethodSignature(member)) || !ts.isIdentifier(member.name)) continue
       const rest = member.parameters.find(({ dotDotDotToken }) => dotDotDotToken)
       if (rest !== undefined && rest.name.getText(source) !== 'rest') continue
-      const count = member.parameters.length + (rest === undefined ? 0 : 2)
+      // `...rest` stands for the input and the options, and in `say` also for `buffer`.
+      const count = member.parameters.length + (rest === undefined ? 0 : member.name.text === 'say' ? 2 : 1)
       counts.set(member.name.text, Math.max(count, counts.get(member.name.text) ?? 0))
     }
   }
@@ -49,7 +53,9 @@ function parameterCounts(owner: string): Map<string, number> {
 
 for (const [owner, { prototype }] of Object.entries(classes)) {
   t.test(`every method of ${owner} rejects an extra argument before it does anything else`, async (t) => {
-    const methods = [...parameterCounts(owner)].filter(([name]) => !unlimited.test(name))
+    const methods = [...parameterCounts(owner)].filter(
+      ([name]) => !unlimited.has(name) && !emitterMethodPattern.test(name),
+    )
     t.ok(methods.length > 0)
     for (const [name, count] of methods) {
       const given = [...Array.from({ length: count }), 'extra']
@@ -60,13 +66,21 @@ for (const [owner, { prototype }] of Object.entries(classes)) {
   })
 }
 
-t.test('methods still work as callbacks of collections and signals', async (t) => {
+t.test('methods still work as callbacks and listeners', async (t) => {
   const peer = new Telepathine(0)
   const [map, counter] = [peer.map('m'), peer.counter('c')]
   for (const key of 'abc') map.set(key, 1)
   ;['a'].forEach(map.delete.bind(map))
   new Set(['b']).forEach(map.delete.bind(map))
   ;[1, 2].forEach(counter.add.bind(counter))
-  t.strictSame([[...map.keys()], counter.value], [['c'], 3])
+  map.forEach(counter.add.bind(counter) as never)
+  Array.from(['x'], map.delete.bind(map))
+  t.strictSame([[...map.keys()], counter.value], [['c'], 4])
+  for (const wrong of [['c'], 'SIGNUP'])
+    t.throws(() => Reflect.apply(map.clear.bind(map), undefined, [wrong]), { code: 'ERR_OPTION' })
+  // These are the arguments of a `hear` handler.
+  Reflect.apply(map.clear.bind(map), undefined, ['data', peer.name, 'flush'])
+  t.equal(map.size, 0)
+  t.equal(Object.prototype.toString.call(Store.prototype.set.bind({} as Store)), '[object AsyncFunction]')
   await Reflect.apply(peer.stop.bind(peer), undefined, ['SIGTERM', 15])
 })

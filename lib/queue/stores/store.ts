@@ -2,7 +2,7 @@ import { AsyncResource } from 'node:async_hooks'
 import { isThenable } from '../../common/arguments.js'
 import { decodeValue, encodeValue, toOwnedBytes } from '../../common/codec/values.js'
 import { TelepathineError } from '../../common/errors.js'
-import { checkNoExtraArguments, limitArguments } from '../../common/extra-arguments.js'
+import { limitArguments } from '../../common/extra-arguments.js'
 import { checkFunction } from '../../common/options.js'
 import { checkTimestamp } from '../../common/time/times.js'
 import { requireCapability } from '../capabilities.js'
@@ -64,7 +64,6 @@ export class Store<V = unknown> {
    */
   async set(key: string, value: V, expiresAt?: number): Promise<void> {
     checkString('key', key, 1, maxKeyBytes)
-    checkNoExtraArguments('store.set()', arguments, 3, 'use update() for a conditional write')
     const stored = this.#encode(value, this.#checkExpiry(expiresAt) ?? Infinity)
     await this.#keyQueues.add(this.name, key, { kind: 'set', value: stored })
   }
@@ -123,7 +122,6 @@ export class Store<V = unknown> {
    * added or deleted during iteration may or may not appear. All other keys appear exactly once.
    */
   async *keys(prefix = ''): AsyncGenerator<string, void, undefined> {
-    checkNoExtraArguments('store.keys()', arguments, 1, 'exit the loop to stop early')
     prefix ??= ''
     checkString('prefix', prefix, 0, maxKeyBytes)
     await this.#keyQueues.waitForPending(this.name)
@@ -176,7 +174,6 @@ export class Store<V = unknown> {
 }
 
 limitArguments(Store.prototype, {
-  get: 1,
   set: [3, 'use update() for a conditional write'],
   delete: [1, 'call it once for each key'],
   update: 3,

@@ -11,7 +11,7 @@ const mistakes = {
   'an unexpanded placeholder': ['${DATA}', '$HOME/data', '/data/${pod}', 'data-$USER', '%APPDATA%\\d', '/{{ .dir }}/d'],
   'the text of a Boolean or an unset variable': ['false', 'undefined/data'],
   'a URL scheme': ['postgres://host/db'],
-  'text that is not valid UTF-8': ['donn\uFFFDes'],
+  'invalid UTF-8': ['donn\uFFFDes'],
 }
 
 t.test('a mistaken path is rejected with its cause, and accepted in literal form', async (t) => {
