@@ -32,6 +32,9 @@ const unlimited = new Set([
 ])
 const emitterMethodPattern = /Any|[lL]istener|[mM]any/
 
+/** A `...rest` parameter stands for the input and the options, except in these methods. */
+const restLengths: Readonly<Record<string, number>> = { say: 3, serve: 1 }
+
 /** Returns the highest number of parameters of each method, among its overloads. */
 function parameterCounts(owner: string): Map<string, number> {
   const counts = new Map<string, number>()
@@ -42,8 +45,7 @@ function parameterCounts(owner: string): Map<string, number> {
       if (!(ts.isMethodDeclaration(member) || ts.isMethodSignature(member)) || !ts.isIdentifier(member.name)) continue
       const rest = member.parameters.find(({ dotDotDotToken }) => dotDotDotToken)
       if (rest !== undefined && rest.name.getText(source) !== 'rest') continue
-      // `...rest` stands for the input and the options, and in `say` also for `buffer`.
-      const count = member.parameters.length + (rest === undefined ? 0 : member.name.text === 'say' ? 2 : 1)
+      const count = member.parameters.length + (rest === undefined ? 0 : (restLengths[member.name.text] ?? 2) - 1)
       counts.set(member.name.text, Math.max(count, counts.get(member.name.text) ?? 0))
     }
   }
@@ -59,6 +61,8 @@ for (const [owner, { prototype }] of Object.entries(classes)) {
     t.ok(methods.length > 0)
     for (const [name, count] of methods) {
       const given = [...Array.from({ length: count }), 'extra']
+      // Its parser separates the optional arguments, and has its own test.
+      if (owner === 'Mapper' && name === 'request') continue
       // The prototype has no private fields, so a method that gets past the check throws a TypeError.
       const call = async () => Reflect.apply(Reflect.get(prototype, name), prototype, given)
       await t.rejects(call, { code: 'ERR_OPTION', message: /got an extra argument, "extra"/ }, name)

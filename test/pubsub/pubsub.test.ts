@@ -159,7 +159,7 @@ t.test("rejects other libraries' trailing arguments, and works as the callback o
   const publish: (...args: unknown[]) => Promise<void> = channels.publish.bind(channels, 'c')
   const error = { code: 'ERR_OPTION', message: /extra argument/ }
   for (const extra of [2, { ttl: 5 }, () => undefined]) await t.rejects(publish(1, extra), error)
-  t.throws(() => Reflect.apply(channels.subscribe, channels, ['c', () => undefined, true]), error)
+  t.throws(() => Reflect.apply(channels.subscribe, channels, ['c', () => undefined, { once: true }]), error)
   t.throws(() => Reflect.apply(pubsub, undefined, [a, { prefix: 'shop:' }]), error)
   t.equal([a].map(pubsub)[0], channels)
   await Promise.all([...['x', 'y'].map(publish), sim.run(1_000)])

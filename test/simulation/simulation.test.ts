@@ -223,7 +223,7 @@ t.test('a call with a wrong argument throws, and leaves the run unchanged', asyn
     rejects(network, 'link', 1, 2, changes)
   rejects(sim, 'crash', 0, true)
   rejects(sim, 'crash', 0, { silent: 'false' })
-  rejects(sim, 'heal', 0, 1)
+  rejects(sim, 'heal', 0)
   rejects(sim, 'add', { preset: 'wan' })
   rejects(sim, 'restart', 0, 1)
   for (const ms of [-1, '1000', null, Infinity, sim.now() + 1_000])
