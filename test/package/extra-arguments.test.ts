@@ -15,6 +15,7 @@ import { Store } from '../../lib/queue/stores/store.js'
 import { Servent } from '../../lib/servent/index.js'
 import { Telepathine } from '../../lib/telepathine.js'
 import { Dispatcher } from '../../lib/work/index.js'
+import { pubsub } from '../../lib/pubsub/index.js'
 import { Simulation } from '../../simulation/index.js'
 
 const surface = readFileSync(join(import.meta.dirname, 'surface/present.txt'), 'utf8')
@@ -80,11 +81,26 @@ t.test('methods still work as callbacks and listeners', async (t) => {
   map.forEach(counter.add.bind(counter) as never)
   Array.from(['x'], map.delete.bind(map))
   t.strictSame([[...map.keys()], counter.value], [['c'], 4])
+  t.throws(() => Reflect.apply(map.delete.bind(map), undefined, ['c', 'd', 'e']), { code: 'ERR_OPTION' })
   for (const wrong of [['c'], 'SIGNUP'])
     t.throws(() => Reflect.apply(map.clear.bind(map), undefined, [wrong]), { code: 'ERR_OPTION' })
-  // These are the arguments of a `hear` handler.
-  Reflect.apply(map.clear.bind(map), undefined, ['data', peer.name, 'flush'])
-  t.equal(map.size, 0)
   t.equal(Object.prototype.toString.call(Store.prototype.set.bind({} as Store)), '[object AsyncFunction]')
   await Reflect.apply(peer.stop.bind(peer), undefined, ['SIGTERM', 15])
+})
+
+t.test("a bound method works as a listener of the library's own events", async (t) => {
+  const sim = new Simulation({ peers: 2 })
+  const [a, b] = sim.peers as [Telepathine, Telepathine]
+  const [map, joins, errors] = [a.map('m'), a.counter('joins'), [] as Error[]]
+  for (const key of 'xyz') map.set(key, 1)
+  a.on('error', (error) => errors.push(error))
+  a.on('peer:start', joins.add.bind(joins, 1))
+  a.hear('drop', map.delete.bind(map) as never)
+  a.hear('drop', (key) => Reflect.apply(map.clear.bind(map), undefined, [key]))
+  pubsub(a).subscribe('drop', map.delete.bind(map) as never)
+  await sim.run(2_000)
+  b.say('drop', 'x')
+  await Promise.all([pubsub(b).publish('drop', 'y'), sim.run(2_000)])
+  t.strictSame([[...map.keys()], joins.value], [['z'], 1])
+  t.match(errors, [{ message: /^clear\(\) got an extra argument/ }], 'a mistake inside a listener is still rejected')
 })

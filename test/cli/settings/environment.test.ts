@@ -28,7 +28,7 @@ t.test('a misspelled variable is rejected, without its value', async (t) => {
 
 t.test('variables that belong to Kubernetes, other commands or the application are ignored', async (t) => {
   const names = ['SERVICE_HOST', 'SERVICE_PORT', 'SERVICE_PORT_HTTP', 'PORT_9000_TCP_PORT', 'TOKENS', 'VERSION']
-  names.push('HTTP_PORT', 'APP_NAME', 'NETWORK_FILE', 'PERSIST_SHARED_LIMIT')
+  names.push('HTTP_PORT', 'APP_NAME', 'PORT_URL', 'NETWORK_FILE', 'PERSIST_SHARED_LIMIT')
   const env = Object.fromEntries(names.map((name) => [`TELEPATHINE_${name}`, '1']))
   const links = { TELEPATHINE_PORT: 'tcp://127.0.0.1:9000', TELEPATHINE_A_PORT: 'udp://127.0.0.1:9000' }
   t.strictSame(await parse({ ...env, ...links }), { udp: true })
