@@ -45,15 +45,16 @@ export async function polling(cluster: WorkloadCluster, url: string): Promise<Co
   const database = new CountedDatabase(url)
   const work = await createDispatcher(cluster, database)
   await waitForDiscovery(cluster, database)
-  const token = await work.enqueue('import', input)
-  const poll = async (): Promise<void> => {
+  const poll = async (token: string): Promise<void> => {
     const isDone = work.progress(token).then(() => true)
     // Advance virtual time while waiting, because the peer also sends itself a query about the job, and that response
     // is delivered by a timer.
     while (!(await Promise.race([isDone, database.waitUntilIdle()]))) cluster.time.step()
   }
   const { trips } = await database.measureMedians(1, async () => {
-    for (let user = 0; user < users; user++) await poll()
+    // Polling needs no round trip, so include one that shows that the counting works.
+    const token = await work.enqueue('import', input)
+    for (let user = 0; user < users; user++) await poll(token)
   })
   return { trips }
 }

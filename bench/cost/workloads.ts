@@ -66,7 +66,7 @@ export const workloads: Readonly<Record<string, Workload>> = {
   job: databaseWorkload('job', 'a peer enqueues a job on PostgreSQL, runs it and reads its outcome'),
   delivery: databaseWorkload('delivery', 'a job on PostgreSQL for an idle worker on another peer'),
   backlog: databaseWorkload('backlog', 'one of 30 waiting jobs on PostgreSQL, at concurrency 1'),
-  polling: databaseWorkload('polling', '50 calls of progress() for a waiting job on PostgreSQL'),
+  polling: databaseWorkload('polling', 'one enqueue() and 50 calls of progress() on PostgreSQL'),
   session: databaseWorkload('session', 'round trips to PostgreSQL of a request with a session'),
   set: { kind: 'instructions', description: 'a set reaches all of 8 peers, one at a time', prepare: prepareSingleSets },
   spreading: { kind: 'traffic', description: 'a set reaches all of 8 peers, one at a time', count: measureSetTraffic },
