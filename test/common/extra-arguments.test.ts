@@ -1,3 +1,4 @@
+import { EventEmitter } from 'node:events'
 import t from 'tap'
 import { checkNoExtraArguments } from '../../lib/common/extra-arguments.js'
 
@@ -13,7 +14,7 @@ t.test('accepts the arguments that signals, array methods, promises and hooks pa
     [true],
     [{}],
     [new Error('failed')],
-    [new (class Hook {})()],
+    [new EventEmitter()],
   ])
     t.doesNotThrow(() => checkNoExtraArguments('close()', extra, 0))
 })

@@ -22,8 +22,22 @@ const surface = readFileSync(join(import.meta.dirname, 'surface/present.txt'), '
 const source = ts.createSourceFile('surface.d.ts', surface, ts.ScriptTarget.Latest)
 
 const classes = {
-  ...{ Telepathine, SharedMap, Counter, Presence, Dispatcher, Queue, Store, Entities, Simulation },
-  ...{ AppHost, FileShare, Agent, Mapper, Servent, NCAgent, NCServer },
+  Telepathine,
+  SharedMap,
+  Counter,
+  Presence,
+  Dispatcher,
+  Queue,
+  Store,
+  Entities,
+  Simulation,
+  AppHost,
+  FileShare,
+  Agent,
+  Mapper,
+  Servent,
+  NCAgent,
+  NCServer,
 }
 
 /** Lookups and `stop` are often used as callbacks, and an extra argument can't change what the others should do. */
@@ -41,7 +55,7 @@ function parameterCounts(owner: string): Map<string, number> {
   const counts = new Map<string, number>()
   const visit = (node: ts.Node): void => {
     const isOwner = (ts.isClassDeclaration(node) || ts.isInterfaceDeclaration(node)) && node.name?.text === owner
-    if (!isOwner) return void ts.forEachChild(node, visit)
+    if (!isOwner) return ts.forEachChild(node, visit)
     for (const member of node.members) {
       if (!(ts.isMethodDeclaration(member) || ts.isMethodSignature(member)) || !ts.isIdentifier(member.name)) continue
       const rest = member.parameters.find(({ dotDotDotToken }) => dotDotDotToken)
