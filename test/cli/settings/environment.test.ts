@@ -18,7 +18,8 @@ async function parse(env: NodeJS.ProcessEnv, ...args: string[]): Promise<object>
 
 t.test('a misspelled variable is rejected, without its value', async (t) => {
   const meant = { NETWROK: 'NETWORK', NETWORK_KEY: 'NETWORK', token: 'TOKEN', PERSISTSHARED: 'PERSIST_SHARED' }
-  for (const [name, known] of Object.entries({ ...meant, NOUDP: 'NO_UDP', HTTP_TOKEN: 'TOKEN' })) {
+  const guessed = { TOKN: 'TOKEN', PERSIST_DIR: 'PERSIST_SHARED' }
+  for (const [name, known] of Object.entries({ ...meant, NOUDP: 'NO_UDP', HTTP_TOKEN: 'TOKEN', ...guessed })) {
     await t.rejects(parse({ [`TELEPATHINE_${name}`]: 'SECRET' }), {
       code: 'ERR_OPTION',
       message: `unknown environment variable TELEPATHINE_${name}: rename it to TELEPATHINE_${known}, or unset it`,
@@ -26,9 +27,17 @@ t.test('a misspelled variable is rejected, without its value', async (t) => {
   }
 })
 
+t.test("a secret's file isn't silently ignored, unless an entrypoint has read it", async (t) => {
+  for (const name of ['TELEPATHINE_TOKEN', 'TELEPATHINE_NETWORK']) {
+    const env = { [`${name}_FILE`]: '/run/secrets/a' }
+    await t.rejects(parse(env), { code: 'ERR_OPTION', message: `put the file's contents in ${name}, or unset it` })
+    await t.resolves(parse({ ...env, [name]: 'a' }))
+  }
+})
+
 t.test('variables that belong to Kubernetes, other commands or the application are ignored', async (t) => {
   const names = ['SERVICE_HOST', 'SERVICE_PORT', 'SERVICE_PORT_HTTP', 'PORT_9000_TCP_PORT', 'TOKENS', 'VERSION']
-  names.push('HTTP_PORT', 'APP_NAME', 'PORT_URL', 'NETWORK_FILE', 'PERSIST_SHARED_LIMIT')
+  names.push('HTTP_PORT', 'APP_NAME', 'PORT_URL', 'PERSIST_SHARED_LIMIT')
   const env = Object.fromEntries(names.map((name) => [`TELEPATHINE_${name}`, '1']))
   const links = { TELEPATHINE_PORT: 'tcp://127.0.0.1:9000', TELEPATHINE_A_PORT: 'udp://127.0.0.1:9000' }
   t.strictSame(await parse({ ...env, ...links }), { udp: true })
