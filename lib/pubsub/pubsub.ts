@@ -82,8 +82,8 @@ function createPubSub(port: PeerPort): PubSub {
         offRemote()
       })
     },
-    async publish(channel, message, ...extra: unknown[]) {
-      checkNoExtraArguments('publish(channel, message)', extra, 0, 'send a single message, and await the result')
+    async publish(channel, message) {
+      checkNoExtraArguments('publish(channel, message)', arguments, 2, 'send a single message, and await the result')
       checkChannel(channel)
       port.peer.say(channel, message, { newcomers: false })
       const own = subscribers.find(channel)

@@ -1,5 +1,6 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { setImmediate } from 'node:timers/promises'
 import t from 'tap'
 import ts from 'typescript'
 import { AppHost } from '../../lib/apps/index.js'
@@ -96,8 +97,9 @@ t.test('methods still work as callbacks and listeners', async (t) => {
   Array.from(['x'], map.delete.bind(map))
   t.strictSame([[...map.keys()], counter.value], [['c'], 4])
   t.throws(() => Reflect.apply(map.delete.bind(map), undefined, ['c', 'd', 'e']), { code: 'ERR_OPTION' })
-  for (const wrong of [['c'], 'SIGNUP'])
-    t.throws(() => Reflect.apply(map.clear.bind(map), undefined, [wrong]), { code: 'ERR_OPTION' })
+  for (const wrong of [[['c']], ['SIGNUP'], ['c', () => undefined]])
+    t.throws(() => Reflect.apply(map.clear.bind(map), undefined, wrong), { code: 'ERR_OPTION' })
+  t.throws(() => Reflect.apply(counter.add.bind(counter), undefined, [1, 2, 3]), { code: 'ERR_OPTION' })
   t.equal(Object.prototype.toString.call(Store.prototype.set.bind({} as Store)), '[object AsyncFunction]')
   await Reflect.apply(peer.stop.bind(peer), undefined, ['SIGTERM', 15])
 })
@@ -117,4 +119,41 @@ t.test("a bound method works as a listener of the library's own events", async (
   await Promise.all([pubsub(b).publish('drop', 'y'), sim.run(2_000)])
   t.strictSame([[...map.keys()], joins.value], [['z'], 1])
   t.match(errors, [{ message: /^clear\(\) got an extra argument/ }], 'a mistake inside a listener is still rejected')
+})
+
+t.test('a method that receives all the arguments of an event works however it is attached', async (t) => {
+  const sim = new Simulation({ peers: 2 })
+  const [a, b] = sim.peers as [Telepathine, Telepathine]
+  const [map, channels, errors] = [a.map('m'), pubsub(a), [] as Error[]]
+  const keys = ['once', 'deferred', 'wrapped', 'forwarded']
+  for (const key of [...keys, 'joined', 'kept']) map.set(key, 1)
+  const remove = map.delete.bind(map) as (...values: unknown[]) => boolean
+  a.on('error', (error) => errors.push(error))
+  a.once('peer:start', map.delete.bind(map, 'joined'))
+  a.hearOnce('once', remove)
+  a.on('say:deferred', remove, { promisify: true })
+  a.hear('wrapped', (...values) => remove(...values))
+  a.hear('forwarded', channels.publish.bind(channels, 'out'))
+  channels.subscribe('out', remove)
+  await sim.run(2_000)
+  for (const key of keys) b.say(key, key)
+  await sim.run(2_000)
+  await setImmediate()
+  t.strictSame([[...map.keys()], errors], [['kept'], []])
+})
+
+t.test("a listener that passes a prefix to clear() is rejected, even if it has the method's name", async (t) => {
+  const sim = new Simulation({ peers: 2 })
+  const [a, b] = sim.peers as [Telepathine, Telepathine]
+  const [map, errors] = [a.map('m'), [] as Error[]]
+  const cache = { clear: (prefix: unknown) => Reflect.apply(map.clear.bind(map), undefined, [prefix]) }
+  map.set('kept', 1)
+  a.on('error', (error) => errors.push(error))
+  a.hear('flush', cache.clear.bind(cache))
+  a.once('peer:start', (peer) => cache.clear(peer))
+  await sim.run(2_000)
+  b.say('flush', 'user:')
+  await sim.run(2_000)
+  t.strictSame([...map.keys()], ['kept'])
+  t.match(errors, [{ message: /^clear\(\) got an extra argument/ }, { message: /"user:"/ }])
 })
