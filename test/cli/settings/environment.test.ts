@@ -18,7 +18,7 @@ async function parse(env: NodeJS.ProcessEnv, ...args: string[]): Promise<object>
 
 t.test('a misspelled variable is rejected, without its value', async (t) => {
   const meant = { NETWROK: 'NETWORK', NETWORK_KEY: 'NETWORK', token: 'TOKEN', PERSISTSHARED: 'PERSIST_SHARED' }
-  const guessed = { TOKN: 'TOKEN', PERSIST_DIR: 'PERSIST_SHARED' }
+  const guessed = { TOKN: 'TOKEN', PERSIST_DIR: 'PERSIST_SHARED', CONFIG_FILE: 'CONFIG' }
   for (const [name, known] of Object.entries({ ...meant, NOUDP: 'NO_UDP', HTTP_TOKEN: 'TOKEN', ...guessed })) {
     await t.rejects(parse({ [`TELEPATHINE_${name}`]: 'SECRET' }), {
       code: 'ERR_OPTION',
@@ -28,8 +28,14 @@ t.test('a misspelled variable is rejected, without its value', async (t) => {
 })
 
 t.test("a secret's file isn't silently ignored, unless an entrypoint has read it", async (t) => {
-  for (const name of ['TELEPATHINE_TOKEN', 'TELEPATHINE_NETWORK']) {
-    const env = { [`${name}_FILE`]: '/run/secrets/a' }
+  const guesses = {
+    TOKEN_FILE: 'TOKEN',
+    AUTH_TOKEN_PATH: 'TOKEN',
+    NETWORK_FILE: 'NETWORK',
+    NETWORK_KEY_FILE: 'NETWORK',
+  }
+  for (const [guess, setting] of Object.entries(guesses)) {
+    const [env, name] = [{ [`TELEPATHINE_${guess}`]: '/run/secrets/a' }, `TELEPATHINE_${setting}`]
     await t.rejects(parse(env), { code: 'ERR_OPTION', message: `put the file's contents in ${name}, or unset it` })
     await t.resolves(parse({ ...env, [name]: 'a' }))
   }
