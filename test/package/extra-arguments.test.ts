@@ -126,7 +126,7 @@ t.test('a method that receives all the arguments of an event works however it is
   const [a, b] = sim.peers as [Telepathine, Telepathine]
   const [map, channels, errors] = [a.map('m'), pubsub(a), [] as Error[]]
   const keys = ['once', 'deferred', 'wrapped', 'forwarded']
-  for (const key of [...keys, 'joined', 'kept']) map.set(key, 1)
+  for (const key of [...keys, 'joined', 'announced', 'kept']) map.set(key, 1)
   const remove = map.delete.bind(map) as (...values: unknown[]) => boolean
   a.on('error', (error) => errors.push(error))
   a.once('peer:start', map.delete.bind(map, 'joined'))
@@ -134,6 +134,7 @@ t.test('a method that receives all the arguments of an event works however it is
   a.on('say:deferred', remove, { promisify: true })
   a.hear('wrapped', (...values) => remove(...values))
   a.hear('forwarded', channels.publish.bind(channels, 'out'))
+  a.on('peer:start', channels.publish.bind(channels, 'out', 'announced'))
   channels.subscribe('out', remove)
   await sim.run(2_000)
   for (const key of keys) b.say(key, key)
@@ -150,10 +151,11 @@ t.test("a listener that passes a prefix to clear() is rejected, even if it has t
   map.set('kept', 1)
   a.on('error', (error) => errors.push(error))
   a.hear('flush', cache.clear.bind(cache))
-  a.once('peer:start', (peer) => cache.clear(peer))
+  a.once('peer:start', cache.clear.bind(cache))
+  a.on('say:flush', (prefix, peer) => Reflect.apply(map.clear.bind(map), undefined, [prefix, peer]))
   await sim.run(2_000)
   b.say('flush', 'user:')
   await sim.run(2_000)
   t.strictSame([...map.keys()], ['kept'])
-  t.match(errors, [{ message: /^clear\(\) got an extra argument/ }, { message: /"user:"/ }])
+  t.match(errors, [{ message: /^clear\(\) got an extra argument/ }, { message: /"user:"/ }, { message: /"user:"/ }])
 })
