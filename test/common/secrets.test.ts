@@ -37,6 +37,15 @@ t.test('a secret is redacted anywhere in a message, and redaction is idempotent'
   )
 })
 
+t.test('a base64 key is redacted even if it has slashes and no padding', async () => {
+  assertProperty(
+    fc.property(fc.nat(), fc.constantFrom(48, 63), (seed, bytes) => {
+      const base64 = createHash('sha512').update(String(seed)).digest().toString('base64', 0, bytes)
+      return redact(`got ${base64.replaceAll('+', '/')}, which is invalid`) === 'got …, which is invalid'
+    }),
+  )
+})
+
 t.test('the text around a secret is preserved', async (t) => {
   const cases = {
     [`directory /srv/${key}/apps`]: 'directory /srv/…/apps',
@@ -123,6 +132,7 @@ t.test('a waitFor() timeout error redacts a secret that was passed as the servic
 t.test('ordinary values are not redacted', async (t) => {
   const ordinary = [
     '/home/me/Projects/AcmeShop/node_modules/@acme/order-service/dist/workers/InvoiceWorker.js',
+    '/home/me/Projects/AcmeShop/src/components/OrderHistory/InvoiceWorker.js',
     'file:///home/me/node_modules/@acme/shop/index.js:10:5',
     String.raw`C:\Users\Me\AppData\Local\Temp\telepathine-app-aB3xQz`,
     '/tmp/telepathine-test-directory-for-something-aB3xQz/data',
