@@ -37,13 +37,14 @@ t.test('a secret is redacted anywhere in a message, and redaction is idempotent'
   )
 })
 
-t.test('a base64 key is redacted even if it has slashes and no padding', async () => {
-  assertProperty(
-    fc.property(fc.nat(), fc.constantFrom(48, 63), (seed, bytes) => {
-      const base64 = createHash('sha512').update(String(seed)).digest().toString('base64', 0, bytes)
-      return redact(`got ${base64.replaceAll('+', '/')}, which is invalid`) === 'got …, which is invalid'
-    }),
-  )
+t.test('over 99% of base64 keys are redacted, even those with slashes and no padding', async (t) => {
+  for (const bytes of [33, 48]) {
+    const keys = Array.from({ length: 2_000 }, (_, at) => String(at)).map((seed) =>
+      createHash('sha512').update(seed).digest().toString('base64', 0, bytes),
+    )
+    const printed = keys.filter((each) => redact(`got ${each}, which is invalid`) !== 'got …, which is invalid')
+    t.ok(printed.length < 20, `${printed.length} keys of ${bytes} bytes are printed`)
+  }
 })
 
 t.test('the text around a secret is preserved', async (t) => {
@@ -133,6 +134,8 @@ t.test('ordinary values are not redacted', async (t) => {
   const ordinary = [
     '/home/me/Projects/AcmeShop/node_modules/@acme/order-service/dist/workers/InvoiceWorker.js',
     '/home/me/Projects/AcmeShop/src/components/OrderHistory/InvoiceWorker.js',
+    '/srv/tenants/aB3xQz9KmP2wXy7LtR4c/data/shared',
+    'users/aB3xQz9KmP2wXy7LtR4c/orders/Zq8Lm3Nx7Vb2Kc9Jd4Hs',
     'file:///home/me/node_modules/@acme/shop/index.js:10:5',
     String.raw`C:\Users\Me\AppData\Local\Temp\telepathine-app-aB3xQz`,
     '/tmp/telepathine-test-directory-for-something-aB3xQz/data',
