@@ -9,6 +9,7 @@
  * - `transaction.ts` writes without making other processes wait for this process's event loop.
  */
 import { unlink } from 'node:fs/promises'
+import { join } from 'node:path'
 import { errorCodeOf } from '../../common/thrown.js'
 import { systemClock } from '../../common/time/clock.js'
 import { createDebug } from '../../common/debug.js'
@@ -17,6 +18,7 @@ import { TelepathineError } from '../../common/errors.js'
 import { EmbeddedEngine, type EmbeddedHost } from '../embedded/engine.js'
 import type { Engine, EngineBackup, EngineSettings } from '../engine.js'
 import { type Environment, type EnvironmentHandle, ensureDirectory, openEnvironment } from './environment.js'
+import { fileMode, hideFromOthers } from './permissions.js'
 import { SiblingProcesses } from './sibling-processes.js'
 import { TransactionGate } from './open-coordinator.js'
 import { batchOptions, type Database } from './transaction.js'
@@ -47,6 +49,7 @@ export async function open(path: string, { keepMs }: EngineSettings): Promise<En
     const options = {
       path: dir,
       noSubdir: false,
+      permissionsMode: fileMode,
       encoding: 'msgpack',
       maxReaders: maxProcesses,
       // A commit must be on disk before it becomes visible. With overlapping syncs, other processes could report an
@@ -60,6 +63,9 @@ export async function open(path: string, { keepMs }: EngineSettings): Promise<En
       (): Database => lmdb.open(options),
       (act) => openCoordinator.runExclusive(act),
     )
+    // Files that were copied here, or that an earlier release created, can be world-readable.
+    const paths = [join(dir, 'data.mdb'), join(dir, 'lock.mdb'), siblings.sockets.addressOf(siblings.id)]
+    await Promise.all(paths.map(hideFromOthers))
     const engine = new LMDBEngine(new DirectoryHost(handle, siblings, gate), keepMs)
     siblings.connectTo(await engine.register(), engine)
     return engine

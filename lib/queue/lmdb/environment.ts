@@ -1,9 +1,10 @@
 import { mkdir, readdir, realpath, rename, rm } from 'node:fs/promises'
-import { resolve } from 'node:path'
+import { join, resolve } from 'node:path'
 import { createDebug } from '../../common/debug.js'
 import { redactedError } from '../../common/arguments.js'
 import { TelepathineError } from '../../common/errors.js'
 import type { KeyPart, Table, TableRange } from '../embedded/table.js'
+import { hideFromOthers } from './permissions.js'
 import { type Database, transact, verifyBatches } from './transaction.js'
 
 const log = createDebug('telepathine:queue')
@@ -102,6 +103,7 @@ export class Environment implements Table {
     try {
       await mkdir(temporary, { recursive: true, mode: 0o700 })
       await this.#copyTo(temporary)
+      await hideFromOthers(join(temporary, 'data.mdb'))
       await rename(temporary, dir)
     } catch (error) {
       await rm(temporary, { recursive: true, force: true })
