@@ -126,22 +126,18 @@ function Header({ view }: { readonly view: string }) {
   )
 }
 
-/** Warns that the connection is lost, and shows how old the data is. */
+/** Explains why the page has no current data. */
 function ConnectionAlert() {
-  const { feed } = useSharedState()
-  const { status } = useFeed('status')
+  const { status, receivedAt, connectionError, missingTokenReason } = useFeed('status')
   useNow()
-  if (status !== 'lost') return null
-  if (feed.receivedAt === 0)
-    return feed.connectionError === undefined ? null : (
-      <p class="lost" role="alert">
-        {feed.connectionError}
-      </p>
-    )
-  const age = formatAge(performance.now() - feed.receivedAt)
-  return (
+  const lost =
+    receivedAt === 0
+      ? connectionError
+      : `Connection to this peer lost. The data is ${formatAge(performance.now() - receivedAt)} old.`
+  const text = status === 'lost' ? lost : missingTokenReason && `No access: ${missingTokenReason}.`
+  return text === undefined ? null : (
     <p class="lost" role="alert">
-      Connection to this peer lost. The data is {age} old.
+      {text}
     </p>
   )
 }

@@ -119,6 +119,8 @@ export class Gateway {
       void this.#handleRequest(request, response)
     const parts = { IncomingMessage: GatewayRequest, maxHeaderSize: maxHeaderBytes, noDelay: true }
     this.#server = createServer({ ...limits, ...parts }, respond)
+    // By default, Node.js drops the headers after the first 1,000, which could include a proxy's forwarding header.
+    this.#server.maxHeadersCount = 0
     // Defer 100 Continue until a route reads the body, so that it is only sent after the access checks have passed.
     this.#server.on('checkContinue', respond)
     this.#server.on('upgrade', (request, stream, head) => this.upgrade(request, stream as Socket, head))

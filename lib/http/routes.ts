@@ -17,9 +17,9 @@ export interface Route {
   readonly method: 'GET' | 'PUT' | 'POST' | 'DELETE'
   /** A path such as `/state/:key`. `:name` matches one segment, and `:name*` at the end matches the rest. */
   readonly path: string
-  /** Whether the route requires write access. If the peer has an access token, the client must then send it. */
+  /** Whether the route requires write access. */
   readonly writes: boolean
-  /** Whether the route is available without read access. Only set this if it reveals nothing about the cluster. */
+  /** Whether the route is available without read access. If so, it must reveal no keys, values or peer names. */
   readonly open?: boolean
   /**
    * Whether to skip the `Host` and `Origin` checks. Health checks need this because load balancers send arbitrary

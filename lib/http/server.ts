@@ -10,7 +10,7 @@ import { SharedRegistry } from '../maps/shared.js'
 import { entityFamilies } from '../metrics/entities.js'
 import { queueFamilies } from '../metrics/queue.js'
 import { workFamilies } from '../metrics/work.js'
-import type { HTTPService } from '../peer/serving/http.js'
+import type { HTTPService, HTTPSettings } from '../peer/serving/http.js'
 import { PortCloser } from '../peer/shutdown/port-closer.js'
 import type { PeerPort } from '../peer/port.js'
 import { type Dispatcher, createDispatcherForPeerPort } from '../work/dispatcher.js'
@@ -19,7 +19,7 @@ import { getHostedApps } from './hosted.js'
 import { MemberView } from './member-view.js'
 import { createOverviewPoller, QueuePoller } from './queue-poller.js'
 import { Gateway, type UpgradeHandler } from './gateway.js'
-import { Guard, type GuardOptions } from './guard.js'
+import { Guard } from './guard.js'
 import { LiveFeed } from './live/feed.js'
 import { type Route, getRouteTable } from './routes.js'
 import { entityRoutes } from './routes/entities.js'
@@ -34,17 +34,6 @@ import { queueRoutes } from './routes/queues.js'
 import { scheduleRoutes } from './routes/schedules.js'
 import { sharedRoutes } from './routes/shared.js'
 import { stateRoutes } from './routes/state.js'
-
-/** Options for an {@link HTTPServer}. */
-export interface HTTPServerOptions extends GuardOptions {
-  /** The path prefix of the routes, without a trailing slash: for example `/cluster`, or an empty string. */
-  readonly path: string
-  readonly maxBodyBytes: number
-  /** Whether to add the routes of the original disruptor library (see `routes/legacy.ts`). */
-  readonly legacy: boolean
-  /** Whether `/metrics` includes process-level metrics. */
-  readonly processMetrics: boolean
-}
 
 /** How long pending requests have to finish when the peer shuts down. */
 const shutdownTimeoutMs = 1_000
@@ -61,7 +50,7 @@ export class HTTPServer implements HTTPService {
   readonly #responsesToAwait = new WeakSet<ServerResponse>()
   #isDraining = false
 
-  constructor(port: PeerPort, options: HTTPServerOptions) {
+  constructor(port: PeerPort, options: HTTPSettings) {
     // Each open event stream adds an abort listener, so disable Node's warning about more than ten listeners.
     setMaxListeners(0, this.#closing.signal)
     const routes = getRouteTable(port)
@@ -101,7 +90,7 @@ export class HTTPServer implements HTTPService {
         ...scheduleRoutes(this.#work, (request) => ownGuard.mayWrite(request)),
         ...entityRoutes(this.#work),
         ...this.#feed.routes,
-        ...metricRoutes(getMetricFamilies(port), options.processMetrics),
+        ...metricRoutes(getMetricFamilies(port), options),
         ...openapiRoutes(routes),
         ...(options.legacy ? legacyRoutes(port.peer, this.#members) : []),
       ]),

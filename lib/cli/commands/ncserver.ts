@@ -1,6 +1,8 @@
 import type { Command } from 'commander'
 import { errorCodeOf } from '../../common/thrown.js'
-import type { NCServer } from '../../netcluster/index.js'
+import type { NCConfig, NCServer } from '../../netcluster/index.js'
+import { insecureOption } from '../common/arguments.js'
+import { addEnvironmentSource } from '../common/config.js'
 import { warn } from '../common/output.js'
 import { exit } from '../common/shutdown.js'
 import { setOutputRole } from '../common/stdio.js'
@@ -9,27 +11,30 @@ import { readServerConfig } from '../settings/server-config.js'
 
 /** Adds the `ncserver` command, which runs this machine's netcluster channel server. */
 export function ncserver(program: Command): void {
-  program
+  const command = program
     .command('ncserver')
     .description('run a channel server for local processes')
     .argument(
       '[config]',
       'config file (JSON with comments); by default, the server has the channels control, A and B, and no networking',
     )
+    .addOption(insecureOption())
     .addHelpText('after', '\nSend SIGHUP to reload the config file, and SIGINT or SIGTERM to stop the server.')
     .action(runServer)
+  addEnvironmentSource(command)
 }
 
-async function runServer(path: string | undefined): Promise<void> {
+async function runServer(path: string | undefined, overrides: Pick<NCConfig, 'insecure'>): Promise<void> {
   setOutputRole('log')
   const { NCServer: Server } = await import('../../netcluster/index.js')
   const server = new Server()
   server.on('error', ({ message }) => warn(message))
-  if (path !== undefined) server.config = await readServerConfig(path)
+  const read = async (file: string): Promise<NCConfig> => ({ ...(await readServerConfig(file)), ...overrides })
+  if (path !== undefined) server.config = await read(path)
   const stopRequested = new Promise<void>((resolve) => {
     for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => resolve())
   })
-  if (path !== undefined) process.on('SIGHUP', () => void reloadConfig(server, path))
+  if (path !== undefined) process.on('SIGHUP', () => void reloadConfig(server, read(path)))
   await server.start()
   process.stdout.write(`${formatStatus(server)}\n`)
   await stopRequested
@@ -42,9 +47,9 @@ async function runServer(path: string | undefined): Promise<void> {
   await exit()
 }
 
-async function reloadConfig(server: NCServer, path: string): Promise<void> {
+async function reloadConfig(server: NCServer, config: Promise<NCConfig>): Promise<void> {
   try {
-    await server.reload(await readServerConfig(path))
+    await server.reload(await config)
     process.stdout.write(`${formatStatus(server)}\n`)
   } catch (error) {
     warn(explainError(error))

@@ -1,5 +1,5 @@
 import { sep } from 'node:path'
-import { InvalidArgumentError } from 'commander'
+import { InvalidArgumentError, Option } from 'commander'
 import { redactAddress, registerSecret } from '../../common/secrets.js'
 
 /** HTTP address of a peer. */
@@ -68,4 +68,9 @@ export function parseAppName(text: string, hint = ''): string {
   if (/^[\w-][\w.-]*\/[\w-][\w.-]*$/.test(name)) return name
   const rule = "apps/<folder>/<worker>, using only a-z, A-Z, 0-9, '-', '_' and '.'"
   throw new InvalidArgumentError(`app must be ${rule}, got ${JSON.stringify(text)}${hint}`)
+}
+
+/** Returns the `--insecure` flag of a command that opens a port. */
+export function insecureOption(): Option {
+  return new Option('--insecure', 'without a network key, let anyone who can reach the port join and read all data')
 }

@@ -1,6 +1,7 @@
 import type { ClientRequest, IncomingMessage } from 'node:http'
 import type { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
+import { isMissingToken } from '../../http/missing-token.js'
 import type { PeerAddress } from './arguments.js'
 import { errorReason } from '../../common/thrown.js'
 
@@ -168,7 +169,8 @@ export class PeerClient {
     } catch {
       // The response didn't come from a peer, so only report its status.
     }
-    const hint = status === 401 ? '; pass the correct token with --token or TELEPATHINE_TOKEN' : ''
+    const needsToken = status === 401 && !isMissingToken(error?.message)
+    const hint = needsToken ? '; pass the correct token with --token or TELEPATHINE_TOKEN' : ''
     return new PeerHTTPError(status, error?.code, `${error?.message ?? `${this.name}: HTTP status ${status}`}${hint}`)
   }
 

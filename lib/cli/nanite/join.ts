@@ -1,6 +1,6 @@
 import type { Command } from 'commander'
 import type { Telepathine, TelepathineOptions } from '../../index.js'
-import { integerInRange, collectRepeatedOption } from '../common/arguments.js'
+import { integerInRange, collectRepeatedOption, insecureOption } from '../common/arguments.js'
 import { addConfigSources } from '../common/config.js'
 import { logger, suppressDuplicateLossWarnings, warn } from '../common/output.js'
 import { waitForAbort, delayAbort } from '../common/shutdown.js'
@@ -12,6 +12,7 @@ export interface JoinOptions {
   readonly port: number
   readonly cluster?: string
   readonly network?: readonly string[]
+  readonly insecure?: boolean
 }
 
 /** Adds the options with which a command joins a cluster. */
@@ -26,6 +27,7 @@ export function addJoinOptions(command: Command): Command {
       'network key (repeatable: the first key encrypts, and any key can decrypt)',
       collectRepeatedOption,
     )
+    .addOption(insecureOption())
 }
 
 /**
@@ -33,12 +35,13 @@ export function addJoinOptions(command: Command): Command {
  * prints the error.
  */
 export async function joinCluster(
-  { seed, address, port, cluster, network }: JoinOptions,
+  { seed, address, port, cluster, network, insecure }: JoinOptions,
   interrupted: AbortSignal,
   started: Promise<void> = Promise.resolve(),
 ): Promise<Telepathine> {
   const options: TelepathineOptions = {
     logger: { ...logger, info: (line) => started.then(() => logger.info(line)) },
+    insecure,
     ...(address !== undefined && { address }),
     ...(cluster !== undefined && { cluster }),
     ...(network !== undefined && { network }),

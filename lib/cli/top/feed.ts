@@ -1,5 +1,6 @@
 import { WebSocket } from 'ws'
 import { LiveCloseCode, liveProtocol, liveProtocolVersion, type LiveMessage } from '../../http/live/protocol.js'
+import { isMissingToken } from '../../http/missing-token.js'
 import type { PeerAddress } from '../common/arguments.js'
 import type { PeerCommandOptions } from '../common/peer-command.js'
 
@@ -42,7 +43,7 @@ export class FeedConnection {
     this.#socket.on('message', (data: Buffer) => this.#handleMessage(data.toString()))
     this.#socket.on('unexpected-response', (_, { statusCode }) => this.#closeWithError(this.#explainStatus(statusCode)))
     this.#socket.on('error', (error: NodeJS.ErrnoException) => this.#closeWithError(this.#explainSocketError(error)))
-    this.#socket.on('close', (code) => this.#closeWithError(this.#explainClose(code)))
+    this.#socket.on('close', (code, reason) => this.#closeWithError(this.#explainClose(code, reason.toString())))
   }
 
   /** Closes the connection, without notifying the listener. */
@@ -82,7 +83,8 @@ export class FeedConnection {
     return `${this.#name} has no live feed (HTTP status ${status}): is it a peer that serves HTTP?`
   }
 
-  #explainClose(code: number): string {
+  #explainClose(code: number, reason: string): string {
+    if (isMissingToken(reason)) return `${this.#name}: ${reason}`
     if (code === LiveCloseCode.unauthorized) return this.#explainStatus(401)
     if (code === LiveCloseCode.version) return `${this.#name} uses a different version of the live feed`
     if (code === LiveCloseCode.slow) return `${this.#name} closed the connection: this terminal is too slow`

@@ -10,7 +10,7 @@ export function useWriteAccess(): { readonly mayWrite: boolean; readonly reason:
   const { writes, mayWrite = false } = mirror.self ?? {}
   const reason =
     writes === 'never'
-      ? 'This page is read-only because the peer is reachable from other machines and has no access token.'
+      ? 'This page is read-only because the peer has no access token. Restart it with http.token or --token.'
       : 'This page is read-only. Click Unlock and enter the access token for full access.'
   return { mayWrite, reason }
 }
@@ -102,9 +102,10 @@ export function readFormFields({ currentTarget }: SubmitEvent): (name: string) =
  */
 export function TokenControl() {
   const { feed } = useSharedState()
-  const { mirror, status, wasTokenRejected } = useFeed('status')
+  const { mirror, status, wasTokenRejected, missingTokenReason } = useFeed('status')
   const [isOpen, setOpen] = useState(false)
   const { self } = mirror
+  if (missingTokenReason !== undefined) return null
   if (status !== 'denied' && self?.writes !== 'token') {
     return <span class="tag">{self?.writes === 'open' ? 'writable' : 'read-only'}</span>
   }

@@ -9,6 +9,7 @@ import type {
   ActivityQuery,
   TableName,
 } from '../../http/live/protocol.js'
+import { isMissingToken } from '../../http/missing-token.js'
 import { routeURL, diagnoseConnection } from './address.js'
 
 const maxActivityEntries = 2_000
@@ -52,6 +53,8 @@ export class Feed {
   matchCount: number | undefined
   token: string | undefined
   wasTokenRejected = false
+  /** The peer's explanation if it denied access because it has no token. Only set while `status` is `denied`. */
+  missingTokenReason: string | undefined
   /** A user-facing explanation of why the first connection failed. Undefined until the cause is known. */
   connectionError: string | undefined
   /** Whether `keys` contains every match. If not, the total count has to come from the peer. */
@@ -121,12 +124,18 @@ export class Feed {
     socket.addEventListener('message', ({ data }) => {
       ifCurrent(() => this.#handleMessage(JSON.parse(String(data)) as LiveMessage))
     })
-    socket.addEventListener('close', ({ code }) => ifCurrent(() => this.#handleClose(code)))
+    socket.addEventListener('close', ({ code, reason }) => ifCurrent(() => this.#handleClose(code, reason)))
   }
 
-  #handleClose(code: number): void {
+  #handleClose(code: number, reason: string): void {
     this.#socket = undefined
     this.#notify('status')
+    this.missingTokenReason = isMissingToken(reason) ? reason : undefined
+    if (this.missingTokenReason !== undefined) {
+      this.status = 'denied'
+      // Keep trying, so that the page asks for the token once the peer has been restarted with one.
+      return this.#reconnectLater()
+    }
     if (code === LiveCloseCode.unauthorized && this.token !== undefined) {
       // Retry without the token, because the peer might allow anonymous reads.
       this.token = undefined
@@ -144,6 +153,10 @@ export class Feed {
         this.#notify('status')
       })
     }
+    this.#reconnectLater()
+  }
+
+  #reconnectLater(): void {
     setTimeout(() => this.#socket ?? this.#connect(), this.#retryDelayMs)
     this.#retryDelayMs = Math.min(this.#retryDelayMs * 2, maxRetryDelayMs)
   }
@@ -153,6 +166,7 @@ export class Feed {
     for (const table of this.mirror.apply(message)) this.#notify(table)
     if (message.type === 'snapshot') {
       this.status = 'live'
+      this.missingTokenReason = undefined
       this.#retryDelayMs = initialRetryDelayMs
       this.#notify('status')
       this.#notify('history')

@@ -2,6 +2,7 @@ import type { WebSocket } from 'ws'
 import { TelepathineError } from '../../common/errors.js'
 import { checkedByCaller, OptionReader } from '../../common/options.js'
 import type { Steps } from '../../common/pure/slices.js'
+import { isMissingToken } from '../missing-token.js'
 import type { PeerPort } from '../../peer/port.js'
 import { KeySearch, type KeyChanges } from './key-search.js'
 import { LiveCloseCode, liveProtocolVersion } from './protocol.js'
@@ -185,8 +186,9 @@ export class LiveClient {
       return this.end(LiveCloseCode.version, `version must be ${liveProtocolVersion}`)
     try {
       this.#mayWrite = this.#deps.authorize(typeof token === 'string' ? token : undefined)
-    } catch {
-      return this.end(LiveCloseCode.unauthorized, 'the token is missing or wrong')
+    } catch (error) {
+      const { message: reason } = error as Error
+      return this.end(LiveCloseCode.unauthorized, isMissingToken(reason) ? reason : 'the token is missing or wrong')
     }
     const want = this.#validate(() => parseSubscription(helloMessage.read(message).want ?? {}))
     if (!want) return

@@ -257,7 +257,7 @@ export class LiveFeed {
       name: port.name,
       cluster,
       incarnation: port.state.getPeerDetails(port.name)?.incarnation ?? 0,
-      writes: this.#guard?.writeAccess ?? 'never',
+      writes: this.#guard?.hasToken ? 'token' : mayWrite ? 'open' : 'never',
       mayWrite,
       phiThreshold,
       heartbeatIntervalMs,
@@ -281,14 +281,6 @@ export class LiveFeed {
  * the peer's configured token.
  */
 function authorizeClient(guard: Guard, request: IncomingMessage, token: string | undefined): boolean {
-  const isGiven = token !== undefined && guard.writeAccess === 'token'
-  if (isGiven) guard.checkToken(token, { writes: true })
-  else guard.checkAccess(request, { writes: false })
-  if (isGiven) return true
-  try {
-    guard.checkAccess(request, { writes: true })
-    return true
-  } catch {
-    return false
-  }
+  guard.checkAccess(request, { writes: token !== undefined && guard.hasToken }, token)
+  return guard.mayWrite(request, token)
 }

@@ -109,7 +109,10 @@ export const tickIntervalMs = 200
 export const LiveCloseCode = {
   /** The client sent an invalid message, or too many messages. */
   badRequest: 4400,
-  /** The token in the `hello` message or the `Authorization` header is missing or wrong. */
+  /**
+   * The token in the `hello` message or the `Authorization` header is missing or wrong, or the peer needs a token but
+   * has none. The close reason says which.
+   */
   unauthorized: 4401,
   /** The client did not send its `hello` message in time. */
   timeout: 4408,
@@ -222,7 +225,7 @@ export interface SelfInfo {
   readonly name: string
   readonly cluster: string
   readonly incarnation: number
-  /** Who has write access: every client, only clients with the token, or nobody. */
+  /** Whether this client can write without a token, needs the token, or can't write because the peer has none. */
   readonly writes: 'open' | 'token' | 'never'
   /** Whether this client has write access. */
   readonly mayWrite: boolean

@@ -49,7 +49,7 @@ function buildDocument(routes: readonly Route[], root: string): object {
 }
 
 function buildOperation(route: Route, path: string): object {
-  const { method, summary, query = [], headers = [], requestBody, responses = { 200: {} }, writes } = route
+  const { method, summary, query = [], headers = [], requestBody, responses = { 200: {} }, open } = route
   const names = [...path.matchAll(/\{(\w+)\}/g)].map(([, name]) => name ?? '')
   const successResponses = Object.entries(responses).map(([status, content]) => {
     return [status, { description: 'Done.', ...(content && { content: toMediaTypes(content) }) }]
@@ -63,7 +63,8 @@ function buildOperation(route: Route, path: string): object {
       ...headers.map(({ name, schema }) => ({ name, in: 'header', schema })),
     ],
     ...(requestBody && { requestBody: { required: true, content: toMediaTypes(requestBody) } }),
-    ...(writes ? { security: [{ token: [] }] } : {}),
+    // An open route can still return more with the token, as `/` and `/live` do.
+    security: open ? [{}, { token: [] }] : [{ token: [] }],
     responses: {
       ...(Object.fromEntries(successResponses) as object),
       default: {

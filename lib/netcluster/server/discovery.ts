@@ -1,7 +1,7 @@
 import { createSocket, type RemoteInfo, type Socket } from 'node:dgram'
 import { createDebug } from '../../common/debug.js'
 import { dropOldest } from '../../common/pure/bounded.js'
-import { formatAddress } from '../../net/address/address.js'
+import { formatAddress, isLoopback } from '../../net/address/address.js'
 import { type Beacon, BeaconCodec } from './beacon.js'
 
 const log = createDebug('telepathine:netcluster')
@@ -27,6 +27,11 @@ export interface DiscoveryOptions {
    */
   readonly host: string
   readonly network: string | readonly string[] | undefined
+  /**
+   * Whether to ignore other machines' beacons. A server that trusts everyone it connects to needs this, because the
+   * multicast port is open on all interfaces.
+   */
+  readonly isLocal: boolean
   /** This server's beacon. */
   readonly beacon: Beacon
   /** Called once with the address of each other server in the cluster. */
@@ -113,6 +118,7 @@ export class MulticastDiscovery {
   }
 
   #handleDatagram(bytes: Uint8Array, from: RemoteInfo): void {
+    if (this.#options.isLocal && !isLoopback(from.address)) return
     const beacon = this.#codec.decode(bytes)
     const own = this.#options.beacon
     if (beacon === undefined || beacon.cluster !== own.cluster || beacon.session === own.session) return

@@ -1,13 +1,12 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
+import type { HTTPAccess } from '../access.js'
 import type { PeerPort } from '../port.js'
 
 /** The validated `http` option. */
-export interface HTTPSettings {
+export interface HTTPSettings extends HTTPAccess {
   /** The path prefix without a trailing slash, or an empty string for the root. */
   readonly path: string
-  readonly token: string | undefined
-  readonly private: boolean
   /** The accepted hostnames in canonical form, including the peer's `address`. */
   readonly hosts: readonly string[]
   /**
@@ -16,7 +15,9 @@ export interface HTTPSettings {
    */
   readonly proxyHosts: readonly string[]
   readonly maxBodyBytes: number
+  /** Whether to add the routes of the original disruptor library. */
   readonly legacy: boolean
+  /** Whether `/metrics` includes process-level metrics. */
   readonly processMetrics: boolean
 }
 
@@ -34,8 +35,8 @@ export interface HTTPService {
   close(): Promise<void>
 }
 
-/** Creates a peer's HTTP server. `isLocal` is true if only this machine can reach the peer. */
-type HTTPServiceFactory = (port: PeerPort, settings: HTTPSettings & { readonly isLocal: boolean }) => HTTPService
+/** Creates a peer's HTTP server. */
+type HTTPServiceFactory = (port: PeerPort, settings: HTTPSettings) => HTTPService
 
 let loadHTTPFactory: (() => Promise<HTTPServiceFactory>) | undefined
 

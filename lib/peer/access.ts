@@ -1,0 +1,57 @@
+/** Decides from a peer's options who may join it and who may use its HTTP API. SECURITY.md explains these rules. */
+import { redactedError } from '../common/arguments.js'
+import type { TelepathineError } from '../common/errors.js'
+import { isLoopback } from '../net/address/address.js'
+import type { HTTPOptions, TelepathineOptions } from './options.js'
+
+/** Who may use the HTTP API without the token. */
+export interface HTTPAccess {
+  /** The token that gives full access. */
+  readonly token: string | undefined
+  /** Whether anyone may read the cluster's data. */
+  readonly hasOpenReads: boolean
+  /** Whether anyone may read `/metrics`. */
+  readonly hasOpenMetrics: boolean
+  /** The requests that have full access on a peer without a token: none, those that bypass proxies, or all. */
+  readonly trustedRequests: 'none' | 'direct' | 'all'
+}
+
+/** Explains how to secure a port, for the end of an error message. */
+export const keyRemedy = 'run `npx telepathine keygen`, and set the network option of every peer to that key'
+
+/** Returns the error for a peer that anyone could join. `got` describes the settings that expose it. */
+export function openPortError(got: string, source = ''): TelepathineError {
+  const rule = `${source}a port that other machines can reach requires a network key, got ${got} without one`
+  return redactedError('ERR_OPTION', `${rule}: ${keyRemedy}; or set insecure, to let anyone join and read all data`)
+}
+
+/**
+ * Rejects a peer that other machines could join without a key or certificate.
+ *
+ * @throws TelepathineError `ERR_OPTION`
+ */
+export function checkPortAccess(options: TelepathineOptions, bind: string): void {
+  if (isLoopback(bind) || hasKey(options) || options.insecure || options.transport !== undefined) return
+  throw openPortError(options.bind === undefined ? `address ${options.address}` : `bind ${bind}`)
+}
+
+/** Returns the access rules of a peer that listens on `bind`. */
+export function getHTTPAccess(options: TelepathineOptions, http: HTTPOptions, bind: string): HTTPAccess {
+  // The visitors of a shared server are never trusted. Behind a proxy, they arrive from loopback.
+  const isShared = options.server !== undefined
+  const isInsecure = options.insecure === true && !hasKey(options)
+  const hasOpenMetrics = !(http.private ?? isShared)
+  const isOpenLocally = isLoopback(bind) && !isShared && !hasKey(options) && !http.private && http.token === undefined
+  // `hosts` implies a proxy, which might forward requests that look direct.
+  const trustedLocally = isInsecure ? 'all' : http.hosts?.length ? 'none' : 'direct'
+  return {
+    token: http.token,
+    hasOpenReads: http.private === false || (isInsecure && hasOpenMetrics),
+    hasOpenMetrics,
+    trustedRequests: isOpenLocally ? trustedLocally : 'none',
+  }
+}
+
+function hasKey({ network, tls }: TelepathineOptions): boolean {
+  return network !== undefined || tls !== undefined
+}
