@@ -40,9 +40,14 @@ export function describeValue(value: unknown): string {
 
 /** Names a built-in's class, because a date or a missing `await` is otherwise hard to spot. */
 function describeObject(value: object): string {
-  if (Array.isArray(value)) return 'an array'
-  const type = Object.prototype.toString.call(value).slice('[object '.length, -1)
-  return type === 'Object' ? 'an object' : `an instance of ${type}`
+  try {
+    if (Array.isArray(value)) return 'an array'
+    const type = Object.prototype.toString.call(value).slice('[object '.length, -1)
+    return type === 'Object' ? 'an object' : `an instance of ${type}`
+  } catch {
+    // A proxy or getter may throw when it is read.
+    return 'an object'
+  }
 }
 
 /**

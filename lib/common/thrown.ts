@@ -34,12 +34,26 @@ export function errorReason(thrown: unknown): string {
   }
 }
 
-/** Returns the value if it is an `Error`, and otherwise wraps it in one as its cause. */
+/** Returns the value if it is an `Error`, and otherwise wraps it in one as its cause. Never throws. */
 export function toError(thrown: unknown): Error {
-  return thrown instanceof Error ? thrown : new Error(errorMessage(thrown), { cause: thrown })
+  try {
+    if (thrown instanceof Error) return thrown
+  } catch {
+    // `instanceof` throws for a revoked proxy.
+  }
+  return new Error(errorMessage(thrown), { cause: thrown })
 }
 
-/** The `code` of an error, if it has one. */
+/** The `code` of an error, if it has one. Never throws. */
 export function errorCodeOf(thrown: unknown): unknown {
-  return (thrown as { readonly code?: unknown } | null | undefined)?.code
+  return errorProperty(thrown, 'code')
+}
+
+/** Returns a property of an error, or undefined if a proxy or getter throws when it is read. */
+export function errorProperty(thrown: unknown, name: 'code' | 'name' | 'stack'): unknown {
+  try {
+    return (thrown as Readonly<Record<string, unknown>> | null | undefined)?.[name]
+  } catch {
+    return undefined
+  }
 }

@@ -5,8 +5,8 @@
 import { dropOldest } from './pure/bounded.js'
 import { errorCodes, type ErrorCode } from './errors.js'
 import { escapeControls, escapeControlsInLines } from './escapes.js'
-import { redact } from './secrets.js'
-import { errorCodeOf, errorReason } from './thrown.js'
+import { redact, truncateIfHuge } from './secrets.js'
+import { errorCodeOf, errorProperty, errorReason } from './thrown.js'
 import { systemClock, type Clock } from './time/clock.js'
 
 /** The kinds of things that can be lost, as used in the `what` label of the `telepathine_losses_total` metric. */
@@ -204,21 +204,14 @@ export function warnOnce(subject: string, cause: string, code: ErrorCode = 'ERR_
   reportToAllPeers({ code, subject, cause })
 }
 
-/** Reports an error that has no listener, once for each stack trace. */
+/** Reports an error that has no listener, once for each stack trace. Never throws. */
 export function warnUnhandledError(error: Error, reporter = processReporter): void {
-  const { name, message } = error
+  const detail = `${errorName(error)}: ${truncateIfHuge(errorReason(error))}`
   const frames = stackFrames(error)
   const code = errorCodes.find((known) => known === errorCodeOf(error)) ?? 'ERR_HANDLER'
-  const subject = frames === '' ? `${name}: ${message}` : frames
+  const subject = frames === '' ? detail : frames
   const remedy = 'add a listener for the error event'
-  reporter.report({
-    code,
-    subject,
-    cause: 'an error had no listener',
-    detail: `${name}: ${errorReason(error)}`,
-    remedy,
-    error,
-  })
+  reporter.report({ code, subject, cause: 'an error had no listener', detail, remedy, error })
 }
 
 /** Lets all warnings be printed again. For tests, which share a process. */
@@ -245,23 +238,29 @@ export function formatReportSuffix({ code, lossKind, count = 1 }: Report): strin
 export function printWarning(report: Report): void {
   const { code, lossKind, error } = report
   if (error === undefined) {
-    const text = escapeControlsInLines(
-      formatReport({ ...report, detail: report.detail && escapeControls(report.detail) }),
-    )
+    const detail = report.detail && escapeControls(truncateIfHuge(report.detail))
+    const text = escapeControlsInLines(formatReport({ ...report, detail }))
     return process.emitWarning(text, lossKind === undefined ? { code } : { code, detail: formatReportSuffix(report) })
   }
   const own = errorCodeOf(error)
   const detail = `${escapeControlsInLines(redact(stackFrames(error)))}\n(there is no listener for the error event)`
   process.emitWarning(escapeControlsInLines(redact(errorReason(error))), {
-    type: error.name,
+    type: redact(errorName(error)),
     detail,
-    ...(typeof own === 'string' && { code: own }),
+    ...(typeof own === 'string' && { code: redact(own) }),
   })
 }
 
-function stackFrames({ stack = '' }: Error): string {
-  const lines = stack.split('\n')
-  return lines.slice(lines.findIndex((line) => /^\s+at /.test(line))).join('\n')
+function errorName(error: Error): string {
+  const name = errorProperty(error, 'name')
+  return typeof name === 'string' ? truncateIfHuge(name) : 'Error'
+}
+
+function stackFrames(error: Error): string {
+  const stack = errorProperty(error, 'stack')
+  if (typeof stack !== 'string') return ''
+  const start = stack.search(/^[ \t]{1,64}at /m)
+  return start < 0 ? '' : truncateIfHuge(stack.slice(start))
 }
 
 function addIfNew(seen: Set<string>, subject: string): boolean {

@@ -6,7 +6,7 @@ import t from 'tap'
 import { describeValue } from '../../lib/common/arguments.js'
 import { TelepathineError } from '../../lib/common/errors.js'
 import { checkFlag, OptionReader } from '../../lib/common/options.js'
-import { redact, redactError } from '../../lib/common/secrets.js'
+import { redact, redactAddress, redactError, redactValue, registerSecretsInHost } from '../../lib/common/secrets.js'
 import { splitSeeds } from '../../lib/host/seed-addresses.js'
 import { Telepathine } from '../../lib/index.js'
 import { CallError } from '../../lib/work/index.js'
@@ -172,6 +172,54 @@ t.test('redacting takes linear time', async (t) => {
   for (const part of [...plain, ...inJson]) {
     t.type(redact(`ab://c?d=e ${part.repeat(1e6 / part.length)}`), 'string')
   }
+})
+
+t.test('megabytes of text are redacted without overflowing the stack', async (t) => {
+  for (const part of [key, hash, 'a']) {
+    const huge = part.repeat(12e6 / part.length)
+    const redacted = redact(`not a PNG: ${huge}`)
+    t.ok(redacted.startsWith('not a PNG: ') && redacted.endsWith('…') && !redacted.includes(key))
+    t.equal(redactValue(huge), '…')
+    t.equal(redactAddress(`me:${huge}@db`), '…')
+    t.doesNotThrow(() => registerSecretsInHost(huge.toLowerCase()))
+  }
+})
+
+t.test('truncating a huge message does not reveal the secret at the cut', async (t) => {
+  for (const filler of [' ', '.']) {
+    for (const secret of [key, 'amqp://me:hunter2hunter2hunter2@broker']) {
+      const redacted = redact(`token=hunter2 ${filler.repeat(2 ** 20 - 40)}${secret} and more`)
+      t.match(redacted.slice(0, 20), /^token=… /)
+      t.equal(redacted.slice(-30), `${filler.repeat(29)}…`)
+    }
+  }
+})
+
+t.test('redactError() neither throws nor reveals a secret, whatever the error', async (t) => {
+  const create = (): Error => Object.assign(new Error(`open ${key}`), { code: 'ENOENT', path: key })
+  const fail = (): never => {
+    throw create()
+  }
+  const cyclic = new AggregateError([create(), Object.freeze(create())])
+  cyclic.errors.push(...Array.from({ length: 100 }, () => cyclic))
+  const revoked = Proxy.revocable(create(), {})
+  revoked.revoke()
+  const errors = {
+    frozen: Object.freeze(create()),
+    'frozen cause': new Error('failed', { cause: Object.freeze(create()) }),
+    'string cause': new Error('failed', { cause: key }),
+    'read-only message': new DOMException(`open ${key}`),
+    'changed message': Object.assign(create(), { message: `cannot read ${key}` }),
+    'numeric message': Object.assign(create(), { message: 7 }),
+    'array stack': Object.assign(create(), { stack: [key] }),
+    getter: Object.defineProperty(create(), 'cause', { get: fail }),
+    proxy: new Proxy(create(), { get: fail }),
+    revoked: revoked.proxy,
+    cyclic,
+  }
+  for (const [name, error] of Object.entries(errors)) t.notMatch(inspect(redactError(error)), key, name)
+  t.match(redactError(errors.frozen), { code: 'ENOENT', message: 'open …' })
+  t.equal(describeValue(revoked.proxy), 'an object')
 })
 
 t.test('an error shows only the length of a long string passed in place of an object or boolean', async (t) => {

@@ -17,3 +17,10 @@ t.test('an error without a message is described by its nested errors, cause, cod
   const errors = [both, new Error('', { cause: both }), new Error('own', { cause: both }), circle]
   t.strictSame(errors.map(errorReason), ['a; EPIPE', 'a; EPIPE', 'own', 'RangeError'])
 })
+
+t.test('a revoked proxy can be converted to an Error, and has no code', async (t) => {
+  const { proxy, revoke } = Proxy.revocable(new Error('gone'), {})
+  revoke()
+  t.equal(toError(proxy).message, 'a value with no string representation')
+  t.equal(errorCodeOf(proxy), undefined)
+})

@@ -43,6 +43,26 @@ t.test('an unhandled error becomes a process warning with its stack, once per so
   t.match((seen[0] as { detail?: string }).detail, /at fail .*warnings\.test/)
 })
 
+t.test('an unhandled error becomes a warning even if it is huge or cannot be read', async (t) => {
+  const fail = (): never => {
+    throw new Error('unreadable')
+  }
+  const errors = [
+    new Error(`not a PNG: ${'aB3x'.repeat(3e6)}`),
+    Object.assign(new Error('no stack'), { stack: null }),
+    Object.assign(new Error('numeric name'), { name: 7 }),
+    Object.defineProperty(new Error('getter'), 'code', { get: fail }),
+    new Proxy(new Error('proxy'), { get: fail }),
+  ]
+  t.strictSame(await captureWarnings(() => errors.forEach((error) => warnUnhandledError(error))), [
+    'not a PNG: …',
+    'no stack',
+    'numeric name',
+    'getter',
+    'a value with no string representation',
+  ])
+})
+
 t.test("a handler's error becomes a warning unless there is an error listener", async (t) => {
   const peer = new Telepathine(0)
   const order: { customer?: { name: string } } = {}
