@@ -10,7 +10,7 @@ const variablePattern =
 /** These forms can occur by chance inside a password, so they must make up the whole value or segment. */
 const wholeForm = [
   /\$\{[\w.:-]+\}|\$\([\w ./-]+\)|\$?\{\{[\w .|-]+\}\}/,
-  /\$[A-Z_]{2,}\d?|\$[A-Za-z][A-Za-z\d]*(?:_[A-Z][A-Z\d]*|_[a-z]+)+|\$env:\w+|%[A-Z][A-Z\d_]{2,}%/,
+  /\$[A-Z_]{2,}\d?|\$[A-Za-z][A-Za-z\d]*(?:_[A-Z][A-Z\d]*|_[a-z]+){1,100}|\$env:\w+|%[A-Z][A-Z\d_]{2,}%/,
 ]
   .map(({ source }) => source)
   .join('|')

@@ -15,7 +15,7 @@ export function rubyToJavaScript(line: string): string {
 /** Replaces symbol arguments such as `:all` with strings such as `'all'`, except inside string literals. */
 function replaceSymbols(line: string): string {
   return line.replaceAll(
-    /'(?:\\.|[^'\\])*'|"(?:\\.|[^"\\])*"|`(?:\\.|[^`\\])*`|(,\s*):([a-z]\w*)/gs,
+    /'[^'\\]*(?:\\.[^'\\]*)*'|"[^"\\]*(?:\\.[^"\\]*)*"|`[^`\\]*(?:\\.[^`\\]*)*`|(,\s*):([a-z]\w*)/gs,
     (found: string, comma?: string, name?: string) => (name === undefined ? found : `${comma}'${name}'`),
   )
 }

@@ -2,6 +2,7 @@ import { redactedError } from '../../common/arguments.js'
 import { checkPath } from '../../common/disk/paths.js'
 import { trimAndUnquote } from '../../common/disk/text-files.js'
 import { hasPlaceholder, isPlaceholderSecret, placeholderMistake } from '../../common/placeholders.js'
+import { minSecretLength } from '../../common/secrets.js'
 import { parseFileUrl } from '../../queue/file-url.js'
 import { type Setting, extractStrings } from './setting.js'
 
@@ -61,5 +62,6 @@ function findTextMistake(setting: Setting, given: string): string | undefined {
 /** A network key can itself contain a comma, so each part must look like a whole key. */
 function isCommaSeparated(name: string, text: string): boolean {
   const parts = text.split(',')
-  return parts.length > 1 && (name !== 'network' || parts.every((part) => /^[\w+/="[\]-]{16,}$/.test(part.trim())))
+  const isKey = (part: string): boolean => part.length >= minSecretLength.network && !/[^\w+/="[\]-]/.test(part)
+  return parts.length > 1 && (name !== 'network' || parts.every((part) => isKey(part.trim())))
 }

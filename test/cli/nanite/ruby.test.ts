@@ -28,3 +28,8 @@ for (const js of [
 ]) {
   t.test(`leaves JavaScript unchanged: ${js.trim()}`, async (t) => t.equal(rubyToJavaScript(js), js))
 }
+
+t.test('a line with a string of several megabytes is left unchanged', async (t) => {
+  const line = `p('${'a'.repeat(12e6)}')\n`
+  t.equal(rubyToJavaScript(line).length, line.length)
+})

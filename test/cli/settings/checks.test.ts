@@ -55,3 +55,8 @@ t.test('valid settings are accepted', async (t) => {
     for (const value of values) t.doesNotThrow(() => check(name, value), JSON.stringify(value))
   }
 })
+
+t.test('a setting of several megabytes is checked without overflowing the stack', async (t) => {
+  t.throws(() => check('network', `${key},${'a'.repeat(12e6)}`), { message: /is not split at commas/ })
+  t.doesNotThrow(() => check('token', `$A${'_A'.repeat(6e6)}!`))
+})

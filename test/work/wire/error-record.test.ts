@@ -139,3 +139,10 @@ t.test('oversized or unencodable data is omitted from the error record', (t) => 
   t.match(sent(long, 1_024), { message: 'x'.repeat(100) })
   t.end()
 })
+
+t.test("an error's data arrives even if a field named stack has megabytes of spaces", (t) => {
+  const stack = `\n${' '.repeat(8e6)}at noon`
+  const { data } = sent(Object.assign(new Error('padded'), { data: { stack } }), 1 << 24)
+  t.equal((data as { stack?: string } | undefined)?.stack?.length, stack.length)
+  t.end()
+})
