@@ -2,17 +2,18 @@
 //
 //   node examples/chat.js Anna
 //
-// The first one takes port 9000, and the others join through it. Between machines, give your address and that of
-// another participant:
+// The first one takes port 9000, and the others join through it. Between machines, give your address, that of
+// another participant, and a shared key from `npx telepathine keygen`:
 //
-//   ADDRESS=10.0.0.2 node examples/chat.js Anna 10.0.0.1:9000
+//   NETWORK_KEY=… ADDRESS=10.0.0.2 node examples/chat.js Anna 10.0.0.1:9000
 import { createInterface } from 'node:readline'
 import { Telepathine } from 'telepathine'
 
 const [name = 'somebody', seed = ':9000'] = process.argv.slice(2)
 const address = process.env.ADDRESS ?? '127.0.0.1'
+const network = process.env.NETWORK_KEY // Required if ADDRESS isn't loopback.
 
-const options = { address, cluster: 'chat', metadata: { name } }
+const options = { address, network, cluster: 'chat', metadata: { name } }
 const join = (port, seeds) => new Telepathine(port, seeds, options).start().ready()
 const peer = await join(Number(seed.split(':').pop()), [seed]).catch(() => join(0, [seed]))
 const names = new Map()

@@ -2,7 +2,10 @@
 //
 //   node examples/counter.js                          the first peer: open the page that it prints, and click
 //   node examples/counter.js 9001 :9000               another peer: its page shows the same number
-//   ADDRESS=10.0.0.2 node examples/counter.js 9000 10.0.0.1:9000
+//
+// Between machines, give each peer its address and the same key, from `npx telepathine keygen`:
+//
+//   NETWORK_KEY=… ADDRESS=10.0.0.2 node examples/counter.js 9000 10.0.0.1:9000
 //
 // Each peer counts its own clicks under a key that only it writes, and the page shows the sum. This is a grow-only
 // counter, the simplest CRDT. No click gets lost, even if two peers count at the same time or the network is
@@ -13,7 +16,8 @@ import { Telepathine } from 'telepathine'
 
 const [port = '9000', ...seeds] = process.argv.slice(2)
 const address = process.env.ADDRESS ?? '127.0.0.1'
-const peer = await new Telepathine(Number(port), seeds, { address, cluster: 'counter' }).start().ready()
+const network = process.env.NETWORK_KEY // Required if ADDRESS isn't loopback.
+const peer = await new Telepathine(Number(port), seeds, { address, network, cluster: 'counter' }).start().ready()
 
 const file = `counter-${peer.port}.json`
 let own = existsSync(file) ? JSON.parse(readFileSync(file, 'utf8')) : 0

@@ -21,13 +21,14 @@ import { Telepathine } from 'telepathine'
 const [port = '9000', ...seeds] = process.argv.slice(2)
 const everyMs = Number(process.env.EVERY_SECONDS ?? 5) * 1_000
 const address = process.env.ADDRESS ?? '127.0.0.1'
+const network = process.env.NETWORK_KEY // Required if ADDRESS isn't loopback.
 /** How long each peer waits for the one before it in rank. Must be longer than the job takes. */
 const patienceMs = Number(process.env.PATIENCE_SECONDS ?? 3) * 1_000
 if (!(everyMs > 0 && patienceMs > 0)) throw new RangeError('EVERY_SECONDS and PATIENCE_SECONDS must be numbers above 0')
 /** How long the peers remember that a job is done. Later than that, a peer does not run it. */
 const memoryMs = 10 * Math.max(everyMs, patienceMs)
 
-const peer = await new Telepathine(Number(port), seeds, { address, cluster: 'cron' }).start().ready()
+const peer = await new Telepathine(Number(port), seeds, { address, network, cluster: 'cron' }).start().ready()
 console.log(`${peer.name} is up`)
 peer.on('peer:start', (name) => console.log(`${name} takes part`))
 peer.on('peer:stop', (name) => console.log(`${name} is gone`))

@@ -2,7 +2,9 @@
 //
 //   node examples/thumbnails/farm.js                  creates sample pictures and their thumbnails, in ./pictures
 //   node examples/thumbnails/farm.js photos           thumbnails of all photos/*.png, in photos/thumbnails
-//   node examples/thumbnails/worker.js 0 :9000        one more worker while it runs; elsewhere with ADDRESS=…
+//   node examples/thumbnails/worker.js 0 :9000        one more worker while it runs
+//
+// To use several machines, give each process its own ADDRESS and the same NETWORK_KEY, from `npx telepathine keygen`.
 //
 // Each picture goes to the less busy of two random workers. The calls are `idempotent`, so if a worker dies, another
 // gets its picture. Kill one to try it.
@@ -16,9 +18,10 @@ import { encode } from './png.js'
 
 const [folder = 'pictures'] = process.argv.slice(2)
 const [address, port] = [process.env.ADDRESS ?? '127.0.0.1', Number(process.env.PORT ?? 9000)]
+const network = process.env.NETWORK_KEY // Required if ADDRESS isn't loopback.
 
 const pictures = await find(folder)
-const peer = await new Telepathine(port, [], { address, cluster: 'thumbnails' }).start().ready()
+const peer = await new Telepathine(port, [], { address, network, cluster: 'thumbnails' }).start().ready()
 const work = new Dispatcher(peer)
 const workers = Array.from({ length: availableParallelism() }, () => {
   return fork(join(import.meta.dirname, 'worker.js'), ['0', peer.name])

@@ -7,7 +7,8 @@ import { decode, encode, shrink } from './png.js'
 
 const [port = '0', ...seeds] = process.argv.slice(2)
 const address = process.env.ADDRESS ?? '127.0.0.1'
-const peer = await new Telepathine(Number(port), seeds, { address, cluster: 'thumbnails' }).start().ready()
+const network = process.env.NETWORK_KEY // Required if ADDRESS isn't loopback.
+const peer = await new Telepathine(Number(port), seeds, { address, network, cluster: 'thumbnails' }).start().ready()
 const work = new Dispatcher(peer)
 
 // one picture at a time, because each needs a whole processor
