@@ -3,21 +3,21 @@ import { Agent, createServer, request } from 'node:http'
 import { Server } from 'node:net'
 import sinon from 'sinon'
 import t, { type Test } from 'tap'
-import { Telepathine } from '../../lib/index.js'
+import { Telepathine, type TelepathineOptions } from '../../lib/index.js'
 import { buildPage, complaints, openBrowser, withoutChromium } from '../dashboard/fixtures/browser.js'
 import { guideConfig, runProxy, skipIfMissing } from '../fixtures/proxy.js'
 import { freePorts } from '../fixtures/script.js'
 
 const host = 'cluster.example'
 const token = 'token-of-the-tests'
-const options = { http: { hosts: [host], token } }
+const guideOptions = { http: { hosts: [host], token } }
 
 function configured(language: string, peers: readonly Telepathine[]) {
   const ports = peers.map(({ port }) => port)
   return guideConfig('docs/http.md', language, ports)
 }
 
-async function peersFor(t: Test, count: number): Promise<Telepathine[]> {
+async function peersFor(t: Test, count: number, options: TelepathineOptions = guideOptions): Promise<Telepathine[]> {
   const peers: Telepathine[] = []
   for (let i = 0; i < count; i++) {
     peers.push(
@@ -56,15 +56,18 @@ t.test('the dashboard works behind the proxies from the guide', withoutChromium,
   const browser = await openBrowser([`--host-resolver-rules=MAP ${host} 127.0.0.1`])
   t.teardown(() => browser.close())
   for (const [program, folder] of programs) {
-    t.test(`${program} serves the dashboard and requires the token for writes`, skipIfMissing(program), async (t) => {
+    t.test(`${program} serves the dashboard and requires the token`, skipIfMissing(program), async (t) => {
       const peers = await peersFor(t, 2)
       const { port, config } = await configured(program, peers)
       await runProxy(t, program, config, port)
+      t.equal(await statusOf(port, `${folder}state`), 401)
       t.equal(await statusOf(port, `${folder}state/key`, 'PUT'), 401)
       t.equal(await statusOf(port, `${folder}state/key`, 'PUT', { authorization: `Bearer ${token}` }), 204)
       const page = await browser.newPage()
       const found = complaints(page, `http://${host}:${port}${folder.slice(0, -1)}`)
       await page.goto(`http://${host}:${port}${folder}`)
+      await page.getByLabel('Token').fill(token)
+      await page.keyboard.press('Enter')
       await page.locator('.health.good').waitFor()
       t.strictSame(found, [])
       await page.close()
@@ -105,6 +108,16 @@ t.test('the dashboard works behind the proxies from the guide', withoutChromium,
 })
 
 for (const [program, folder] of programs) {
+  t.test(`${program}: a peer without a token doesn't treat visitors as local`, skipIfMissing(program), async (t) => {
+    const peers = await peersFor(t, 2, { http: true })
+    const { port, config } = await configured(program, peers)
+    await runProxy(t, program, config, port)
+    // A visitor can send any `Host`, so only the proxy's own header gives it away.
+    const headers = { host: 'localhost' }
+    t.equal(await statusOf(port, `${folder}state`, 'GET', headers), 401)
+    t.equal(await statusOf(peers[0]!.port, '/state', 'GET', headers), 200, 'the same request, sent directly')
+  })
+
   t.test(`${program}: peers serve every request they get in a rolling restart`, skipIfMissing(program), async (t) => {
     const peers = await peersFor(t, 2)
     const { port, config } = await configured(program, peers)
