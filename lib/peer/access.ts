@@ -3,18 +3,7 @@ import { redactedError } from '../common/arguments.js'
 import type { TelepathineError } from '../common/errors.js'
 import { isLoopback } from '../net/address/address.js'
 import type { HTTPOptions, TelepathineOptions } from './options.js'
-
-/** Who may use the HTTP API without the token. */
-export interface HTTPAccess {
-  /** The token that gives full access. */
-  readonly token: string | undefined
-  /** Whether anyone may read the cluster's data. */
-  readonly hasOpenReads: boolean
-  /** Whether anyone may read `/metrics`. */
-  readonly hasOpenMetrics: boolean
-  /** The requests that have full access on a peer without a token: none, those that bypass proxies, or all. */
-  readonly trustedRequests: 'none' | 'direct' | 'all'
-}
+import type { HTTPAccess } from './serving/http.js'
 
 /** Explains how to secure a port, for the end of an error message. */
 export const keyRemedy = 'run `npx telepathine keygen`, and set the network option of every peer to that key'

@@ -1,7 +1,18 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
-import type { HTTPAccess } from '../access.js'
 import type { PeerPort } from '../port.js'
+
+/** Who may use the HTTP API without the token. */
+export interface HTTPAccess {
+  /** The token that gives full access. */
+  readonly token: string | undefined
+  /** Whether anyone may read the cluster's data. */
+  readonly hasOpenReads: boolean
+  /** Whether anyone may read `/metrics`. */
+  readonly hasOpenMetrics: boolean
+  /** The requests that have full access on a peer without a token: none, those that bypass proxies, or all. */
+  readonly trustedRequests: 'none' | 'direct' | 'all'
+}
 
 /** The validated `http` option. */
 export interface HTTPSettings extends HTTPAccess {
