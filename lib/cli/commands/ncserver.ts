@@ -1,4 +1,5 @@
 import type { Command } from 'commander'
+import { isOptionsObject } from '../../common/options.js'
 import { errorCodeOf } from '../../common/thrown.js'
 import type { NCConfig, NCServer } from '../../netcluster/index.js'
 import { insecureOption } from '../common/arguments.js'
@@ -27,14 +28,18 @@ export function ncserver(program: Command): void {
 async function runServer(path: string | undefined, overrides: Pick<NCConfig, 'insecure'>): Promise<void> {
   setOutputRole('log')
   const { NCServer: Server } = await import('../../netcluster/index.js')
-  const server = new Server()
+  // Agents reload the server too, through the control channel.
+  const server = new (class extends Server {
+    override reload(config: NCConfig): Promise<void> {
+      return super.reload(isOptionsObject(config) ? { ...config, ...overrides } : config)
+    }
+  })()
   server.on('error', ({ message }) => warn(message))
-  const read = async (file: string): Promise<NCConfig> => ({ ...(await readServerConfig(file)), ...overrides })
-  if (path !== undefined) server.config = await read(path)
+  if (path !== undefined) server.config = { ...(await readServerConfig(path)), ...overrides }
   const stopRequested = new Promise<void>((resolve) => {
     for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => resolve())
   })
-  if (path !== undefined) process.on('SIGHUP', () => void reloadConfig(server, read(path)))
+  if (path !== undefined) process.on('SIGHUP', () => void reloadConfig(server, path))
   await server.start()
   process.stdout.write(`${formatStatus(server)}\n`)
   await stopRequested
@@ -47,9 +52,9 @@ async function runServer(path: string | undefined, overrides: Pick<NCConfig, 'in
   await exit()
 }
 
-async function reloadConfig(server: NCServer, config: Promise<NCConfig>): Promise<void> {
+async function reloadConfig(server: NCServer, path: string): Promise<void> {
   try {
-    await server.reload(await config)
+    await server.reload(await readServerConfig(path))
     process.stdout.write(`${formatStatus(server)}\n`)
   } catch (error) {
     warn(explainError(error))
