@@ -1,17 +1,17 @@
 /** Decides from a peer's options who may join it and who may use its HTTP API. SECURITY.md explains these rules. */
 import { redactedError } from '../common/arguments.js'
-import type { TelepathineError } from '../common/errors.js'
 import { isLoopback } from '../net/address/address.js'
 import type { HTTPOptions, TelepathineOptions } from './options.js'
 import type { HTTPAccess } from './serving/http.js'
 
 /** Explains how to secure a port, for the end of an error message. */
-export const keyRemedy = 'run `npx telepathine keygen`, and set the network option of every peer to that key'
+export const keyRemedy =
+  'run `npx telepathine keygen`, and give every peer that key as its network option (TELEPATHINE_NETWORK in the CLI)'
 
-/** Returns the error for a peer that anyone could join. `got` describes the settings that expose it. */
-export function openPortError(got: string, source = ''): TelepathineError {
-  const rule = `${source}a port that other machines can reach requires a network key, got ${got} without one`
-  return redactedError('ERR_OPTION', `${rule}: ${keyRemedy}; or set insecure, to let anyone join and read all data`)
+/** Returns the message for a port on which anyone could join. `got` describes the setting that exposes it. */
+export function describeOpenPort(got: string, remedy: string): string {
+  const rule = `a port that other machines can reach requires a network key, got ${got} without one`
+  return `${rule}: ${remedy}; or set insecure, which lets anyone join and read all data`
 }
 
 /**
@@ -21,7 +21,8 @@ export function openPortError(got: string, source = ''): TelepathineError {
  */
 export function checkPortAccess(options: TelepathineOptions, bind: string): void {
   if (isLoopback(bind) || hasKey(options) || options.insecure || options.transport !== undefined) return
-  throw openPortError(options.bind === undefined ? `address ${options.address}` : `bind ${bind}`)
+  const got = options.bind === undefined ? `address ${options.address}` : `bind ${bind}`
+  throw redactedError('ERR_OPTION', describeOpenPort(got, keyRemedy))
 }
 
 /** Returns the access rules of a peer that listens on `bind`. */
