@@ -8,7 +8,7 @@ import type { BrowserContextOptions, Page } from 'playwright-core'
 import t, { type Test } from 'tap'
 import { defineEntity, Entities } from '../../lib/entities/index.js'
 import { sampleFields, type LiveMessage } from '../../lib/http/live/protocol.js'
-import type { Telepathine } from '../../lib/index.js'
+import { Telepathine } from '../../lib/index.js'
 import { Dispatcher, openQueue, type DispatcherOptions } from '../../lib/work/index.js'
 import { Script, projectRoot } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
@@ -220,6 +220,21 @@ t.test('with the private option, the dashboard requires the access token for bot
   await page.getByRole('button', { name: 'Lock', exact: true }).click()
   await shows(page, '.unlock', 'Access token required.')
   t.strictSame(found, [])
+})
+
+t.test('the dashboard says that the peer needs a token, and asks for it once the peer has one', async (t) => {
+  const network = 'a-network-key-of-some-length'
+  const a = await served(t, { network })
+  const { page } = await open(t, a)
+  await shows(page, '.lost', 'No access: the peer needs an access token')
+  t.equal(await page.getByLabel('Token').count(), 0)
+  const { port } = a
+  await a.stop()
+  const restarted = new Telepathine(port, [], { network, http: { token: 'long-secret' } })
+  t.teardown(() => restarted.stop())
+  await restarted.start().ready()
+  await shows(page, '.unlock', 'Access token required.')
+  t.equal(await page.locator('.lost').count(), 0)
 })
 
 t.test('the state view shows maps, presence lists and counters, and can set a key in a map', async (t) => {

@@ -22,9 +22,9 @@ async function gatewayFor(
     routes,
     maxBodyBytes: 1_000,
     token: undefined,
-    private: false,
+    hasOpenReads: false,
     hosts: [],
-    isLocal: true,
+    trustedRequests: 'all',
     ...limits,
   })
   // Pass the socket to the gateway only after its first bytes arrive, as a real peer does. Otherwise, a short gateway

@@ -3,12 +3,17 @@ import t from 'tap'
 import { HTTPError } from '../../lib/http/errors.js'
 import { Guard, type GuardOptions } from '../../lib/http/guard.js'
 
-const local: GuardOptions = { token: undefined, private: false, hosts: ['peer.example'], isLocal: true }
+const local: GuardOptions = {
+  token: undefined,
+  hasOpenReads: false,
+  hosts: ['peer.example'],
+  trustedRequests: 'direct',
+}
 const reading = { writes: false }
 const writing = { writes: true }
 
 function asking(headers: Readonly<Record<string, string>>, localAddress = '127.0.0.1'): IncomingMessage {
-  return { headers, socket: { localAddress } } as unknown as IncomingMessage
+  return { headers, httpVersion: '1.1', socket: { localAddress } } as unknown as IncomingMessage
 }
 
 function refusalOf(check: () => void): HTTPError | undefined {
@@ -90,53 +95,45 @@ t.test('hosts in the pages option are accepted as origins on any port, except fo
   }
 })
 
-t.test('a peer on loopback accepts writes if no token is configured', async (t) => {
+t.test('a request that shows any sign of a proxy is not trusted as a direct one', async (t) => {
   const guard = new Guard(local)
-  for (const route of [reading, writing]) t.doesNotThrow(() => guard.checkAccess(asking({}), route))
-})
-
-t.test('a peer on a non-loopback address is read-only if no token is configured', async (t) => {
-  const guard = new Guard({ ...local, isLocal: false })
-  t.doesNotThrow(() => guard.checkAccess(asking({}), reading))
-  const refused = { status: 401, headers: { 'www-authenticate': 'Bearer' } }
-  for (const authorization of ['', 'Bearer undefined', 'Bearer x']) {
-    t.match(
-      refusalOf(() => guard.checkAccess(asking({ authorization }), writing)),
-      refused,
-    )
+  const host = 'localhost:9000'
+  t.ok(guard.mayWrite(asking({ host, 'x-request-id': '1', 'x-client-ip-range': '1' })))
+  const names = [
+    'forwarded',
+    'via',
+    'x-forwarded-for',
+    'x-forwarded-port',
+    'x-real-ip',
+    'cf-connecting-ip',
+    'client-ip',
+  ]
+  const forwarded = [
+    ...names.map((name) => asking({ host, [name]: '' })),
+    asking({ host: 'peer.example' }),
+    Object.assign(asking({ host }), { httpVersion: '1.0' }),
+  ]
+  for (const request of forwarded) {
+    t.throws(() => guard.checkAccess(request, reading), { status: 401, message: /for requests through a proxy/ })
   }
 })
 
-t.test('a configured token is required for writes, and also for reads with the private option', async (t) => {
-  for (const isLocal of [true, false]) {
-    const guard = new Guard({ ...local, token: 'a long secret'.replaceAll(' ', '-'), isLocal })
-    const authorization = 'Bearer a-long-secret'
-    t.doesNotThrow(() => guard.checkAccess(asking({}), reading))
-    t.doesNotThrow(() => guard.checkAccess(asking({ authorization }), writing))
+t.test('only the exact token in a Bearer header gives access', async (t) => {
+  const guard = new Guard({ ...local, token: 'a-long-secret' })
+  for (const route of [reading, writing]) {
+    for (const authorization of ['Bearer a-long-secret', 'bearer  a-long-secret'])
+      t.doesNotThrow(() => guard.checkAccess(asking({ authorization }), route))
     for (const wrong of ['Bearer a-long-secre', 'Bearer a-long-secrett', 'Basic a-long-secret', 'a-long-secret', '']) {
-      t.match(
-        refusalOf(() => guard.checkAccess(asking({ authorization: wrong }), writing)),
-        { status: 401 },
-        wrong,
-      )
+      const refused = { status: 401, headers: { 'www-authenticate': 'Bearer' } }
+      t.throws(() => guard.checkAccess(asking({ host: 'localhost', authorization: wrong }), route), refused, wrong)
     }
   }
-  const guard = new Guard({ ...local, token: 'long-secret', private: true })
-  t.match(
-    refusalOf(() => guard.checkAccess(asking({}), reading)),
-    { status: 401 },
-  )
-  t.doesNotThrow(() => guard.checkAccess(asking({}), { writes: false, open: true }))
-  t.doesNotThrow(() => guard.checkAccess(asking({ authorization: 'bearer long-secret' }), reading))
 })
 
-t.test('a private peer without a token allows nobody to read or write, even on loopback', async (t) => {
-  const guard = new Guard({ ...local, token: undefined, private: true })
-  for (const route of [reading, writing]) {
-    t.throws(() => guard.checkAccess(asking({}), route), { status: 401, message: /private and has no token/ })
-  }
-  t.equal(guard.writeAccess, 'never')
-  t.doesNotThrow(() => guard.checkAccess(asking({}), { writes: false, open: true }))
+t.test('no token is accepted by a peer that has none', async (t) => {
+  const guard = new Guard({ ...local, trustedRequests: 'none' })
+  for (const authorization of ['', 'Bearer undefined', 'Bearer x'])
+    t.notOk(guard.mayRead(asking({ host: 'localhost', authorization })), authorization)
 })
 
 t.test('quotes around a token are ignored', async (t) => {
