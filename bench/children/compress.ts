@@ -10,7 +10,8 @@ let peer: Telepathine
 
 /** Creates a peer. If `compress` is false, the option is omitted, so that the peer uses its default. */
 function createPeer(address: string, seeds: string[], compress: boolean): Telepathine {
-  return new Telepathine(0, seeds, { address, cluster: 'bench', ...(compress && { compress }) })
+  // There is no key, because the baseline is an unencrypted TCP stream.
+  return new Telepathine(0, seeds, { address, cluster: 'bench', insecure: true, ...(compress && { compress }) })
 }
 
 const commands = {

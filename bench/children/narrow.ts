@@ -24,8 +24,10 @@ export interface CatchUpTimes {
 
 const commands = {
   async start(address: string, count: number, seedHost: string): Promise<void> {
+    // There is no key, because the baseline is an unencrypted TCP stream.
+    const options = { address, cluster: 'bench', insecure: true }
     for (let i = 0; i < count; i++) {
-      peers.push(new Telepathine(firstPort + i, [`${seedHost}:${firstPort}`], { address, cluster: 'bench' }).start())
+      peers.push(new Telepathine(firstPort + i, [`${seedHost}:${firstPort}`], options).start())
     }
     await Promise.all(peers.map((peer) => peer.joined()))
   },
