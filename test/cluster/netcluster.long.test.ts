@@ -75,7 +75,7 @@ t.test('servers on two machines find each other by multicast and forward only th
     return
   }
   for (const name of names) await until(() => ip('-n', name, 'link', 'show', name).includes('state UP'))
-  const [one, two] = await Promise.all(names.map((name) => machine(t, name, {})))
+  const [one, two] = await Promise.all(names.map((name) => machine(t, name, { network: 'a key for both machines' })))
   const [from, to] = [one!.get('A')!, two!.get('A')!]
   await until(() => {
     from.agent.emit('ping')

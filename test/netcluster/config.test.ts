@@ -6,7 +6,8 @@ import { captureWarnings } from '../fixtures/warnings.js'
 import { socketFolder } from './fixtures/channels.js'
 
 t.test('missing settings get the defaults of the original netcluster package', async (t) => {
-  const { channels, ...rest } = checkConfig({ channels: { control: {} } })
+  const network = 'a key for all servers'
+  const { channels, ...rest } = checkConfig({ channels: { control: {} }, network })
   t.strictSame(rest, {
     connecttonet: true,
     addr: '224.0.0.0',
@@ -14,7 +15,8 @@ t.test('missing settings get the defaults of the original netcluster package', a
     seeds: [],
     listen: undefined,
     cluster: 'netcluster',
-    network: undefined,
+    network,
+    insecure: false,
     dumpnet: true,
     startcontrol: true,
     socketdir: undefined,

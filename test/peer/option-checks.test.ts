@@ -16,6 +16,7 @@ import { withoutInterfaces } from '../fixtures/machine.js'
 import { certificatesOf } from '../fixtures/tls.js'
 import { captureWarnings } from '../fixtures/warnings.js'
 
+const network = 'a key of 16 characters'
 const nothing = (): void => undefined
 /** A custom transport, which doesn't support `network` or `tls`. */
 const someTransport = { open: nothing, sendDatagram: nothing, sendFrame: nothing, close: nothing }
@@ -182,12 +183,12 @@ t.test('errors about network keys and certificates do not leak secrets', async (
 t.test('bind defaults to all interfaces, with a warning, if the OS cannot list its network interfaces', async (t) => {
   withoutInterfaces(t)
   const address = '203.0.113.9'
-  const warnings = await captureWarnings(() => t.equal(checkOptions({ address }).bind, '0.0.0.0'))
+  const warnings = await captureWarnings(() => t.equal(checkOptions({ address, network }).bind, '0.0.0.0'))
   t.match(warnings, [/cannot list .* listens on all of them: set bind, for example to 203\.0\.113\.9/])
   const unaffected = [
     {},
-    { address: 'peer.example' },
-    { address, bind: address },
+    { address: 'peer.example', network },
+    { address, bind: address, network },
     { address, transport: someTransport },
   ]
   t.strictSame(await captureWarnings(() => unaffected.map((options) => checkOptions(options as never))), [])
@@ -196,16 +197,17 @@ t.test('bind defaults to all interfaces, with a warning, if the OS cannot list i
 t.test('bind defaults to the address option if that is a local address, and to all interfaces otherwise', async (t) => {
   t.equal(checkOptions({ address: '::1' }).bind, '::1')
   t.equal(checkOptions({ address: 'LOCALHOST' }).bind, 'localhost')
-  t.equal(checkOptions({ address: '203.0.113.9' }).bind, '0.0.0.0')
-  t.equal(checkOptions({ address: '2001:db8::9' }).bind, '::')
-  t.equal(checkOptions({ address: 'peer.example' }).bind, '::', 'a name may stand for IPv4 and IPv6')
+  t.equal(checkOptions({ address: '203.0.113.9', network }).bind, '0.0.0.0')
+  t.equal(checkOptions({ address: '2001:db8::9', network }).bind, '::')
+  t.equal(checkOptions({ address: 'peer.example', network }).bind, '::', 'a name may stand for IPv4 and IPv6')
   t.equal(checkOptions({ address: '203.0.113.9', bind: '127.0.0.1' }).bind, '127.0.0.1')
 })
 
 t.test('HTTP is off by default, and its options are validated', async (t) => {
   t.equal(checkOptions({}).http, undefined)
   t.equal(checkOptions({ http: false }).http, undefined)
-  t.match(checkOptions({ address: '10.0.0.1', http: true }).http, { maxBodyBytes: 1 << 20, hosts: ['10.0.0.1'] })
+  const reachable = checkOptions({ address: '10.0.0.1', network, http: true })
+  t.match(reachable.http, { maxBodyBytes: 1 << 20, hosts: ['10.0.0.1'] })
   t.strictSame(checkOptions({ http: { hosts: ['Peer.Example'] } }).http?.hosts, ['127.0.0.1', 'peer.example'])
   t.equal(checkOptions({ http: { token: 'from-a-file\r\n' } }).http?.token, 'from-a-file')
   const wrong: [unknown, RegExp][] = [
@@ -223,22 +225,26 @@ t.test('HTTP is off by default, and its options are validated', async (t) => {
     t.throws(() => checkOptions({ http } as TelepathineOptions), { code: 'ERR_OPTION', message })
   }
   t.throws(() => checkOptions({ http: { hosts: ['a b'] } }), { code: 'ERR_ADDRESS' })
-  t.match(checkOptions({ http: { path: '/my/cluster/' } }).http, { path: '/my/cluster', private: false })
+  const own = checkOptions({ http: { path: '/my/cluster/' } })
+  t.match(own.http, { path: '/my/cluster', hasOpenMetrics: true, trustedRequests: 'direct' })
   const server = createServer()
-  t.match(checkOptions({ server, http: { path: '/cluster' } }).http, { path: '/cluster', private: true })
+  const shared = checkOptions({ server, http: { path: '/cluster' } })
+  t.match(shared.http, { path: '/cluster', hasOpenReads: false, hasOpenMetrics: false, trustedRequests: 'none' })
   t.throws(() => checkOptions({ server, http: true }), { code: 'ERR_OPTION', message: /http\.path is required/ })
 })
 
 t.test('the server option is rejected if it is invalid, insecure or incompatible with other options', async (t) => {
   const [plain, secure] = [createServer(), createSecure()]
-  const network = 'a key of 16 characters'
   t.equal(checkOptions({ server: plain }).server, plain)
   t.equal(checkOptions({ server: secure, network, bind: '0.0.0.0' }).server, secure)
   t.equal(checkOptions({ server: plain, tls: certificatesOf('one'), bind: '0.0.0.0' }).server, plain)
   const wrong: [object, RegExp][] = [
     [{ server: {} }, /option server must be an http\.Server, https\.Server or HTTP\/2 server with TLS, got an object/],
     [{ server: createTCP() }, /option server must be an http\.Server/],
-    [{ server: plain, bind: '0.0.0.0' }, /requires network or tls .*, got bind 0\.0\.0\.0: .*; set network/],
+    [
+      { server: plain, bind: '0.0.0.0' },
+      /requires network or tls .*, got bind 0\.0\.0\.0: .*keygen`, and give every peer that key/,
+    ],
     [{ server: plain, address: '203.0.113.9' }, /any client could join the cluster/],
     [{ server: secure, tls: certificatesOf('one') }, /with tls.*; use network/],
     [{ server: plain, transport: someTransport }, /not to a custom transport/],

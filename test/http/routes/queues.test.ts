@@ -58,7 +58,7 @@ t.test('a running job is listed with its progress and can be cancelled', async (
 t.test('a job name can be paused, resumed and rate-limited, even before it has jobs', async (t) => {
   const { peer, work } = await queued(t, { http: { token } })
   const change = (json: unknown) => ask(peer, '/queues/mail%2Fsend', { method: 'PUT', json, headers })
-  const list = async () => (await ask(peer, '/queues')).json
+  const list = async () => (await ask(peer, '/queues', { headers })).json
   t.match(await ask(peer, '/queues/mail', { method: 'PUT', json: { isPaused: true } }), { status: 401 })
   t.match(await change({ isPaused: true, perSecond: 5 }), { status: 204 })
   const name = { name: 'mail/send', waiting: 0, delayed: 0, running: 0, dead: 0 }

@@ -47,7 +47,7 @@ t.test('schedules can be listed, run, paused, resumed and removed', async (t) =>
 })
 
 t.test("the message and data of a schedule's last error are shown only to authenticated clients", async (t) => {
-  const { peer, work } = await queued(t, { http: { token: 'long-secret' } })
+  const { peer, work } = await queued(t, { http: { token: 'long-secret', private: false } })
   work.serve(
     'bill',
     () => {

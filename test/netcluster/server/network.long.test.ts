@@ -8,7 +8,8 @@ const hasNamespaces = spawnSync('unshare', ['--net', 'ip', 'link', 'add', 'a', '
 const skip = !hasNamespaces && 'needs network namespaces'
 
 t.test('a server that starts on loopback switches to a network address once there is one', { skip }, async (t) => {
-  const config = { socketdir: await socketFolder(t), connecttonet: true, channels: { control: {} } }
+  const network = 'a key for all servers'
+  const config = { socketdir: await socketFolder(t), connecttonet: true, network, channels: { control: {} } }
   const file = await scriptFile(
     t,
     `import { execSync } from 'node:child_process'

@@ -40,7 +40,8 @@ async function connected(from: TestAgent, to: TestAgent): Promise<void> {
 t.test("starts on loopback and warns if network interfaces can't be listed", async (t) => {
   withoutInterfaces(t)
   const warnings = await captureWarnings(async () => {
-    const server = await serve(t, channels, { connecttonet: true, port: await freePorts(1), addr: '239.255.44.54' })
+    const multicast = { port: await freePorts(1), addr: '239.255.44.54' }
+    const server = await serve(t, channels, { connecttonet: true, network: 'a key for all servers', ...multicast })
     t.match(server.address, /^127\.0\.0\.1:/)
   })
   t.match(warnings, [/cannot list .* listens on 127\.0\.0\.1: set listen/])

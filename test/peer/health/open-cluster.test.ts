@@ -14,16 +14,16 @@ t.test('a peer warns once if other machines can reach it and it has no cluster n
   const harmless: TelepathineOptions[] = [
     {},
     { address: 'localhost' },
-    { bind: '0.0.0.0', cluster: 'mine' },
+    { bind: '0.0.0.0', insecure: true, cluster: 'mine' },
     { bind: '::', network: 'a key of its own' },
   ]
   const { reporter } = getPeerPort(new Telepathine(0))
   for (const options of harmless) warnIfClusterIsOpen(checkOptions(options), reporter)
   const warned = once(process, 'warning')
-  const peer = await new Telepathine(0, [], { bind: '0.0.0.0' }).start().ready()
+  const peer = await new Telepathine(0, [], { bind: '0.0.0.0', insecure: true }).start().ready()
   t.teardown(() => peer.stop())
   await warned
-  warnIfClusterIsOpen(checkOptions({ bind: '0.0.0.0' }), reporter)
+  warnIfClusterIsOpen(checkOptions({ bind: '0.0.0.0', insecure: true }), reporter)
   await new Promise((resolve) => setImmediate(resolve))
   t.match(warnings, [{ code: 'ERR_OPTION', message: /^cluster should be set to a unique name .* "telepathine"/ }])
   t.equal(warnings.length, 1)

@@ -165,6 +165,8 @@ t.test('a peer becomes ready again once its seed has stopped rejecting it for 30
 })
 
 const [key, otherKey] = ['a key of the first cluster', 'a key of another cluster']
+const token = 'token-of-the-tests'
+const headers = { authorization: `Bearer ${token}` }
 
 /** Starts a peer whose only seed has different options, and returns the reason why the seed rejects it. */
 async function refused(t: Test, theirs: TelepathineOptions, ours: TelepathineOptions): Promise<string> {
@@ -174,17 +176,17 @@ async function refused(t: Test, theirs: TelepathineOptions, ours: TelepathineOpt
 }
 
 async function refusedBy(t: Test, seed: string, options: TelepathineOptions): Promise<string> {
-  const peer = new Telepathine(0, [seed], { http: true, ...options })
+  const peer = new Telepathine(0, [seed], { http: { token }, ...options })
   t.teardown(() => peer.stop())
   const told = new Promise<string>((resolve) => {
     peer.on('peer:rejected', ({ address, reason }) => address === seed && resolve(reason))
   })
   await peer.start().ready()
   const reason = await told
-  const { status, json } = await ask(peer, '/readyz')
+  const { status, json } = await ask(peer, '/readyz', { headers })
   t.equal(status, 503)
   t.match(json, { error: { code: 'ERR_DENIED', message: `the seed ${seed} rejects this peer (${reason})` } })
-  t.match((await ask(peer, '/plain')).text, `<p>Not ready: the seed ${seed} rejects this peer`)
+  t.match((await ask(peer, '/plain', { headers })).text, `<p>Not ready: the seed ${seed} rejects this peer`)
   return reason
 }
 
