@@ -1,11 +1,11 @@
 /** The message of a peer that needs an access token but has none. The dashboard and the CLI recognize it. */
 
-const opening = 'the peer needs an access token'
+const opening = 'the peer needs a token'
 
 /** Returns the message. It fits in the 123 bytes of a WebSocket close reason. */
 export function describeMissingToken(isForwarded: boolean): string {
-  const requests = isForwarded ? 'requests through a proxy' : 'this request'
-  return `${opening} for ${requests}, but has none: restart it with http.token or --token`
+  const requests = isForwarded ? 'proxied or HTTP/1.0 requests' : 'this request'
+  return `${opening} for ${requests}, but has none: give it http.token, --token or TELEPATHINE_TOKEN`
 }
 
 /** Whether a message is from {@link describeMissingToken}, in which case no token that the user enters can work. */

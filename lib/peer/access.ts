@@ -11,7 +11,7 @@ export const keyRemedy =
 /** Returns the message for a port on which anyone could join. `got` describes the setting that exposes it. */
 export function describeOpenPort(got: string, remedy: string): string {
   const rule = `a port that other machines can reach requires a network key, got ${got} without one`
-  return `${rule}: ${remedy}; or set insecure, which lets anyone join and read all data`
+  return `${rule}: ${remedy}; or set insecure (--insecure in the CLI), which lets anyone join and read all data`
 }
 
 /**

@@ -67,9 +67,34 @@ t.test('TELEPATHINE_INSECURE also applies to a configuration that an agent sends
 
 t.test("clients say that the peer needs a token, not that the user's is wrong", async (t) => {
   const peer = await served(t, { network })
-  const stderr = /^telepathine: [^\n]*the peer needs an access token[^\n]* http.token or --token\n$/
+  const stderr = /^telepathine: [^\n]*the peer needs a token[^\n]* give it http.token, --token or TELEPATHINE_TOKEN\n$/
   for (const [command, ...args] of [['top'], ['members'], ['get', 'key'], ['hear', 'news'], ['queue']] as const) {
     const result = await telepathine(t, [command, peer.name, ...args], { TELEPATHINE_TOKEN: 'a-long-access-token' })
     t.match(result, { code: 1, stderr }, command)
   }
+})
+
+t.test('top says that a wrong token was rejected', async (t) => {
+  const peer = await served(t, { http: { token: 'a-long-access-token' } })
+  const result = await telepathine(t, ['top', peer.name], { TELEPATHINE_TOKEN: 'another-token' })
+  t.match(result, { code: 1, stderr: /rejected the token/ })
+})
+
+t.test("a peer's banner says when its dashboard needs a token first", async (t) => {
+  const args = ['peer', ':0', '--no-apps', '--data', await socketFolder(t)]
+  for (const env of [{}, { TELEPATHINE_TOKEN: 'a-long-access-token' }]) {
+    const script = new Script(t, 'lib/cli/main.ts', args, { TELEPATHINE_NETWORK: network, ...env })
+    t.ok(await script.prints((lines) => lines.length > 1), script.stderr)
+    t.match(script.lines[1], 'TELEPATHINE_TOKEN' in env ? /\d\/$/ : /restart with TELEPATHINE_TOKEN/)
+    script.child.kill('SIGTERM')
+    await script.ended
+  }
+})
+
+t.test('ncserver does not run without a key if the environment has one', async (t) => {
+  const socketdir = await socketFolder(t)
+  const path = join(socketdir, 'config.json')
+  await writeFile(path, JSON.stringify({ socketdir, listen: '127.0.0.1:0', channels: { control: {} } }))
+  const result = await telepathine(t, ['ncserver', path, '--insecure'], { TELEPATHINE_NETWORK: network })
+  t.match(result, { code: 1, stderr: /doesn't read TELEPATHINE_NETWORK: set network in the config file/ })
 })

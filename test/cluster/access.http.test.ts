@@ -136,14 +136,13 @@ t.test('each route and the feed give exactly the access that the options allow',
 
 t.test('a peer without a token says that it needs one, whatever token the client sends', async (t) => {
   const peer = await served(t, { network })
-  const reason =
-    /^the peer needs an access token for this request, but has none: restart it with http.token or --token$/
+  const reason = /^the peer needs a token for this request, but has none: give it http.token, .*TELEPATHINE_TOKEN$/
   const answer = await ask(peer, '/peers', { headers: { authorization: `Bearer ${token}` } })
   t.match(answer, { status: 401, json: { error: { code: 'ERR_DENIED', message: reason } } })
   const proxied = await new FeedClient(t, await served(t), { via: '1.1 proxy' }).hello({}, { token })
   const [code, text] = await once(proxied.socket, 'close')
   t.equal(code, LiveCloseCode.unauthorized)
-  t.match(String(text), /needs an access token for requests through a proxy, .* or --token$/)
+  t.match(String(text), /needs a token for proxied .* or TELEPATHINE_TOKEN$/)
 })
 
 t.test('a forwarding header counts even after thousands of other headers', async (t) => {

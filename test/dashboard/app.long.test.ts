@@ -226,7 +226,7 @@ t.test('the dashboard says that the peer needs a token, and asks for it once the
   const network = 'a-network-key-of-some-length'
   const a = await served(t, { network })
   const { page } = await open(t, a)
-  await shows(page, '.lost', 'No access: the peer needs an access token')
+  await shows(page, '.lost', 'No access: the peer needs a token')
   t.equal(await page.getByLabel('Token').count(), 0)
   const { port } = a
   await a.stop()

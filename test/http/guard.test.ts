@@ -114,7 +114,7 @@ t.test('a request that shows any sign of a proxy is not trusted as a direct one'
     Object.assign(asking({ host }), { httpVersion: '1.0' }),
   ]
   for (const request of forwarded) {
-    t.throws(() => guard.checkAccess(request, reading), { status: 401, message: /for requests through a proxy/ })
+    t.throws(() => guard.checkAccess(request, reading), { status: 401, message: /for proxied or HTTP\/1.0 requests/ })
   }
 })
 

@@ -1,4 +1,5 @@
 import type { Command } from 'commander'
+import { TelepathineError } from '../../common/errors.js'
 import { isOptionsObject } from '../../common/options.js'
 import { errorCodeOf } from '../../common/thrown.js'
 import type { NCConfig, NCServer } from '../../netcluster/index.js'
@@ -20,6 +21,10 @@ export function ncserver(program: Command): void {
       'config file (JSON with comments); by default, the server has the channels control, A and B, and no networking',
     )
     .addOption(insecureOption())
+    .addHelpText(
+      'after',
+      '\nTELEPATHINE_INSECURE=true is the same as --insecure. Set the network key in the\nconfig file.',
+    )
     .addHelpText('after', '\nSend SIGHUP to reload the config file, and SIGINT or SIGTERM to stop the server.')
     .action(runServer)
   addEnvironmentSource(command)
@@ -30,12 +35,12 @@ async function runServer(path: string | undefined, overrides: Pick<NCConfig, 'in
   const { NCServer: Server } = await import('../../netcluster/index.js')
   // Agents reload the server too, through the control channel.
   const server = new (class extends Server {
-    override reload(config: NCConfig): Promise<void> {
-      return super.reload(isOptionsObject(config) ? { ...config, ...overrides } : config)
+    override async reload(config: NCConfig): Promise<void> {
+      await super.reload(applyOverrides(config, overrides))
     }
   })()
   server.on('error', ({ message }) => warn(message))
-  if (path !== undefined) server.config = { ...(await readServerConfig(path)), ...overrides }
+  if (path !== undefined) server.config = applyOverrides(await readServerConfig(path), overrides)
   const stopRequested = new Promise<void>((resolve) => {
     for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => resolve())
   })
@@ -50,6 +55,15 @@ async function runServer(path: string | undefined, overrides: Pick<NCConfig, 'in
   process.on('warning', (warning) => errorCodeOf(warning) === 'ERR_TIMEOUT' && (process.exitCode = 1))
   await server.stop()
   await exit()
+}
+
+/** Applies the command's options. Rejects running without a key if the environment has one that the user may expect. */
+function applyOverrides(given: NCConfig, overrides: Pick<NCConfig, 'insecure'>): NCConfig {
+  const config = isOptionsObject(given) ? { ...given, ...overrides } : given
+  const isOpen = config?.insecure === true && !config.network && config.connecttonet !== false
+  if (!isOpen || !process.env['TELEPATHINE_NETWORK']) return config
+  const remedy = 'set network in the config file, or unset the variable to run without a key'
+  throw new TelepathineError('ERR_OPTION', `insecure is set, and ncserver doesn't read TELEPATHINE_NETWORK: ${remedy}`)
 }
 
 async function reloadConfig(server: NCServer, path: string): Promise<void> {

@@ -19,6 +19,7 @@ export class FeedConnection {
   readonly #socket: WebSocket
   readonly #listener: FeedListener
   readonly #name: string
+  readonly #hasToken: boolean
   readonly #connectTimer: NodeJS.Timeout
   #isClosed = false
 
@@ -27,6 +28,7 @@ export class FeedConnection {
     const connectMs = answerTimeout * 1_000
     this.#listener = listener
     this.#name = address.name
+    this.#hasToken = token !== undefined
     const host = address.host.includes(':') ? `[${address.host}]` : address.host
     this.#socket = new WebSocket(`ws://${host}:${address.port}${address.path ?? ''}/live`, liveProtocol, {
       ...(token !== undefined && { headers: { authorization: `Bearer ${token}` } }),
@@ -79,7 +81,8 @@ export class FeedConnection {
   }
 
   #explainStatus(status: number | undefined): string {
-    if (status === 401) return `${this.#name} requires a token: set --token or TELEPATHINE_TOKEN`
+    const cause = this.#hasToken ? 'rejected the token: correct' : 'requires a token: set'
+    if (status === 401) return `${this.#name} ${cause} --token or TELEPATHINE_TOKEN`
     return `${this.#name} has no live feed (HTTP status ${status}): is it a peer that serves HTTP?`
   }
 
