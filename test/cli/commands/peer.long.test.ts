@@ -324,9 +324,10 @@ t.test('peers discover each other through PostgreSQL and accept jobs', { skip: n
   await server.kill()
   await until(() => [one, other].every(({ stderr }) => stderr.includes('the queue postgres://')))
   const shown: unknown[] = []
+  const headers = { authorization: `Bearer ${env.TELEPATHINE_TOKEN}` }
   for (const at of [port, port + 1]) {
     for (const path of ['/', '/queues', '/schedules', '/metrics', '/readyz', '/peers']) {
-      shown.push(await ask({ port: at }, path))
+      shown.push(await ask({ port: at }, path, { headers }))
     }
   }
   shown.push(await telepathine(t, ['peer', ':0', '--data', data, '--config', config]))

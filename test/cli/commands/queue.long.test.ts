@@ -3,7 +3,7 @@ import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { served } from '../../http/fixtures/ask.js'
 import { queued } from '../../http/fixtures/queued.js'
 import { telepathine } from '../fixtures/run.js'
-import { TelepathineError } from '../../../lib/index.js'
+import { type HTTPOptions, TelepathineError } from '../../../lib/index.js'
 import { Dispatcher, openQueue } from '../../../lib/work/index.js'
 import { until } from '../../fixtures/until.js'
 
@@ -13,14 +13,14 @@ t.setTimeout(fileTimeoutMs)
 const token = 'long-secret'
 
 /** Starts a peer with a queue. The returned `run` function runs the `queue` command against it. */
-async function asked(t: Test) {
-  const { peer, work } = await queued(t, { http: { token } })
+async function asked(t: Test, http: HTTPOptions = {}) {
+  const { peer, work } = await queued(t, { http: { token, ...http } })
   const run = (...args: string[]) => telepathine(t, ['queue', peer.name, ...args], { TELEPATHINE_TOKEN: token })
   return { peer, work, run }
 }
 
 t.test('prints a table of job counts, or JSON with --json', async (t) => {
-  const { peer, work, run } = await asked(t)
+  const { peer, work, run } = await asked(t, { private: false })
   await work.enqueue('invoice', 1)
   await work.enqueue('invoice', 2, { delay: 3_600_000 })
   await work.enqueue('mail/send', 3)
@@ -40,7 +40,7 @@ t.test('prints a table of job counts, or JSON with --json', async (t) => {
     },
   )
   t.strictSame(JSON.parse(json.stdout), await work.queues())
-  t.equal(ageless(open.stdout), ageless(table.stdout), 'statistics require no token')
+  t.equal(ageless(open.stdout), ageless(table.stdout), 'with private: false, statistics require no token')
 })
 
 t.test('lists, retries and discards dead letters, given the access token', async (t) => {
