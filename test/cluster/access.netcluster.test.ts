@@ -2,6 +2,7 @@ import { Socket } from 'node:dgram'
 import sinon from 'sinon'
 import t from 'tap'
 import { Telepathine } from '../../lib/index.js'
+import { localAddresses } from '../../lib/net/address/local-addresses.js'
 import { checkConfig } from '../../lib/netcluster/config.js'
 import { BeaconCodec } from '../../lib/netcluster/server/beacon.js'
 import { captureWarnings } from '../fixtures/warnings.js'
@@ -43,14 +44,15 @@ t.test("the original's sample configuration starts without a key, and stays off 
 t.test('a server on loopback connects to other machines that announce themselves only if insecure', async (t) => {
   const addPeer = sinon.stub(Telepathine.prototype, 'addPeer')
   const addMembership = sinon.stub(Socket.prototype, 'addMembership')
-  t.teardown(() => [addPeer, addMembership].forEach((stub) => stub.restore()))
+  const ownAddresses = sinon.stub(localAddresses, 'all').returns(['192.0.2.2'])
+  t.teardown(() => [addPeer, addMembership, ownAddresses].forEach((stub) => stub.restore()))
   for (const insecure of [false, true]) {
     await serve(t, {}, { connecttonet: true, listen: '127.0.0.1:0', cluster: `beacons ${insecure}`, insecure })
     addPeer.resetHistory()
-    for (const address of ['192.0.2.1', '127.0.0.1']) {
+    for (const address of ['192.0.2.1', '192.0.2.2', '127.0.0.1']) {
       const beacon = new BeaconCodec(undefined).encode({ cluster: `beacons ${insecure}`, port: 9, session: address })
       addMembership.lastCall.thisValue.emit('message', beacon, { address })
     }
-    t.strictSame(addPeer.args.flat(), [...(insecure ? ['192.0.2.1:9'] : []), '127.0.0.1:9'])
+    t.strictSame(addPeer.args.flat(), [...(insecure ? ['192.0.2.1:9'] : []), '192.0.2.2:9', '127.0.0.1:9'])
   }
 })

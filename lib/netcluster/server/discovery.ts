@@ -2,6 +2,7 @@ import { createSocket, type RemoteInfo, type Socket } from 'node:dgram'
 import { createDebug } from '../../common/debug.js'
 import { dropOldest } from '../../common/pure/bounded.js'
 import { formatAddress, isLoopback } from '../../net/address/address.js'
+import { localAddresses } from '../../net/address/local-addresses.js'
 import { type Beacon, BeaconCodec } from './beacon.js'
 
 const log = createDebug('telepathine:netcluster')
@@ -118,11 +119,12 @@ export class MulticastDiscovery {
   }
 
   #handleDatagram(bytes: Uint8Array, from: RemoteInfo): void {
-    if (this.#options.isLocal && !isLoopback(from.address)) return
     const beacon = this.#codec.decode(bytes)
     const own = this.#options.beacon
     if (beacon === undefined || beacon.cluster !== own.cluster || beacon.session === own.session) return
     if (this.#sessions.has(beacon.session)) return
+    // A server on this machine can announce itself through any of its interfaces.
+    if (this.#options.isLocal && !isLoopback(from.address) && !localAddresses.all().includes(from.address)) return
     this.#sessions.add(beacon.session)
     dropOldest(this.#sessions, maxDiscoveredServers)
     const address = formatAddress(from.address, beacon.port)
