@@ -2,9 +2,8 @@
 
 const opening = 'the peer needs a token'
 
-/** Returns the message. It fits in the 123 bytes of a WebSocket close reason. */
-export function describeMissingToken(isForwarded: boolean): string {
-  const requests = isForwarded ? 'proxied or HTTP/1.0 requests' : 'this request'
+/** Returns the message. It must fit in the 123 bytes of a WebSocket close reason, which leaves 32 for `requests`. */
+export function describeMissingToken(requests = 'this request'): string {
   return `${opening} for ${requests}, but has none: give it http.token, --token or TELEPATHINE_TOKEN`
 }
 

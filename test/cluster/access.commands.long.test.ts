@@ -80,12 +80,18 @@ t.test('top says that a wrong token was rejected', async (t) => {
   t.match(result, { code: 1, stderr: /rejected the token/ })
 })
 
-t.test("a peer's banner says when its dashboard needs a token first", async (t) => {
-  const args = ['peer', ':0', '--no-apps', '--data', await socketFolder(t)]
-  for (const env of [{}, { TELEPATHINE_TOKEN: 'a-long-access-token' }]) {
-    const script = new Script(t, 'lib/cli/main.ts', args, { TELEPATHINE_NETWORK: network, ...env })
-    t.ok(await script.prints((lines) => lines.length > 1), script.stderr)
-    t.match(script.lines[1], 'TELEPATHINE_TOKEN' in env ? /\d\/$/ : /restart with TELEPATHINE_TOKEN/)
+t.test("a peer's banner shows a URL and a command that work, or says what is missing", async (t) => {
+  const common = ['--bind', '127.0.0.1', '--no-apps', '--data', await socketFolder(t)]
+  const [usable, unusable] = [/\d\/\n.*\d$/, /restart with TELEPATHINE_TOKEN set\)\n.*\d$/]
+  for (const [address, env, expected] of [
+    [':0', { TELEPATHINE_NETWORK: network, TELEPATHINE_INSECURE: 'true' }, unusable],
+    [':0', { TELEPATHINE_NETWORK: network, TELEPATHINE_TOKEN: 'a-long-access-token' }, usable],
+    ['192.0.2.1:0', {}, unusable],
+    ['192.0.2.1:0', { TELEPATHINE_INSECURE: 'true' }, /\d\/\n.*\d --insecure$/],
+  ] as const) {
+    const script = new Script(t, 'lib/cli/main.ts', ['peer', address, ...common], env)
+    t.ok(await script.prints((lines) => lines.length > 2), script.stderr)
+    t.match(script.lines.slice(1, 3).join('\n'), expected)
     script.child.kill('SIGTERM')
     await script.ended
   }

@@ -109,12 +109,14 @@ t.test('a request that shows any sign of a proxy is not trusted as a direct one'
     'client-ip',
   ]
   const forwarded = [
-    ...names.map((name) => asking({ host, [name]: '' })),
-    asking({ host: 'peer.example' }),
-    Object.assign(asking({ host }), { httpVersion: '1.0' }),
-  ]
-  for (const request of forwarded) {
-    t.throws(() => guard.checkAccess(request, reading), { status: 401, message: /for proxied or HTTP\/1.0 requests/ })
+    ...names.map((name) => [asking({ host, [name]: '' }), /for proxied requests/] as const),
+    [asking({ host: 'peer.example' }), /for a hostname other than localhost/],
+    [Object.assign(asking({ host }), { httpVersion: '1.0' }), /HTTP\/1.0/],
+  ] as const
+  for (const [request, message] of forwarded) {
+    const refusal = refusalOf(() => guard.checkAccess(request, reading))
+    t.match(refusal, { status: 401, message })
+    t.ok(Buffer.byteLength(refusal?.message ?? '') <= 123, 'it fits in a WebSocket close reason')
   }
 })
 
