@@ -42,6 +42,11 @@ export function getHTTPAccess(options: TelepathineOptions, http: HTTPOptions, bi
   }
 }
 
+/** Whether any client can read data by connecting to `host`, with or without a token. */
+export function isReadableAt(host: string, { token, hasOpenReads, trustedRequests }: HTTPAccess): boolean {
+  return token !== undefined || hasOpenReads || (trustedRequests === 'direct' && isLoopback(host))
+}
+
 function hasKey({ network, tls }: TelepathineOptions): boolean {
   return network !== undefined || tls !== undefined
 }
