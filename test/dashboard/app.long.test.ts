@@ -548,7 +548,7 @@ t.test('the queues view shows the newest dead letters even if the engine cannot 
 })
 
 t.test('the queues view shows job counts and dead letters, and can retry or discard a dead letter', async (t) => {
-  const a = await served(t, { http: { token: 'long-secret' } })
+  const a = await served(t, { http: { token: 'long-secret', private: false } })
   const { page, found } = await open(t, a)
   await shows(page, '.health', 'This peer is alone')
   t.equal(await page.getByRole('link', { name: 'queues' }).count(), 0, 'the view is absent without a queue')
@@ -623,7 +623,7 @@ t.test('the queues view shows job counts and dead letters, and can retry or disc
 })
 
 t.test('the dashboard shows no forms until the user enters the access token', async (t) => {
-  const a = await served(t, { http: { token: 'long-secret' } })
+  const a = await served(t, { http: { token: 'long-secret', private: false } })
   const { page } = await open(t, a)
   await shows(page, '.health', 'This peer is alone')
   await page.setViewportSize({ width: 1_000, height: 600 })
