@@ -82,7 +82,10 @@ t.test('top says that a wrong token was rejected', async (t) => {
 
 t.test("a peer's banner shows a URL and a command that work, or says what is missing", async (t) => {
   const common = ['--bind', '127.0.0.1', '--no-apps', '--data', await socketFolder(t)]
-  const [usable, unusable] = [/\d\/\n.*\d$/, /restart with TELEPATHINE_TOKEN set\)\n.*\d$/]
+  const [usable, unusable] = [
+    /\d\/\n.*\d \(with the same network setting\)$/,
+    /TELEPATHINE_TOKEN set\)\n(?!.*--insecure)/,
+  ]
   for (const [address, env, expected] of [
     [':0', { TELEPATHINE_NETWORK: network, TELEPATHINE_INSECURE: 'true' }, unusable],
     [':0', { TELEPATHINE_NETWORK: network, TELEPATHINE_TOKEN: 'a-long-access-token' }, usable],

@@ -83,7 +83,8 @@ export class FeedConnection {
   #explainStatus(status: number | undefined): string {
     const cause = this.#hasToken ? 'rejected the token: correct' : 'requires a token: set'
     if (status === 401) return `${this.#name} ${cause} --token or TELEPATHINE_TOKEN`
-    if (status === 403) return `${this.#name} rejected this hostname: use its address, or add the name with --http-host`
+    if (status === 403)
+      return `${this.#name} rejected this hostname: use its address, or give it --http-host and a token`
     return `${this.#name} has no live feed (HTTP status ${status}): is it a peer that serves HTTP?`
   }
 

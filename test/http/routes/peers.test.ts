@@ -33,6 +33,6 @@ t.test('a peer is not ready while it is draining or its seeds reject it', async 
   t.match(readiness({ notReadyReason }), { status: 503, message: notReadyReason })
   t.match(readiness({ notReadyReason }, false, false), {
     status: 503,
-    message: /^the seeds reject this peer or can't be connected to: see its log, or send the token$/,
+    message: /^the seeds reject this peer or can't be connected to: see its log$/,
   })
 })
