@@ -43,7 +43,8 @@ t.test('the demo shows every step and leaves no process behind', async (t) => {
 
 t.test('if a demo step times out, the command prints a one-line error and exits with code 1', async (t) => {
   const script = new Script(t, 'lib/cli/main.ts', ['demo'])
-  t.ok(await script.prints(() => pidsOf(script.stdout).length === 5), script.stdout + script.stderr)
+  // If peer 3 dies before the others have met it, they are the ones that time out.
+  t.ok(await script.prints((lines) => stepsOf(lines).has('meet')), script.stdout + script.stderr)
   const pids = pidsOf(script.stdout)
   process.kill(pids[2] as number, 'SIGKILL')
   t.equal(await script.ended, 1)
