@@ -7,6 +7,7 @@ import { StallDetector } from '../common/time/stall-detector.js'
 import { TelepathineError } from '../common/errors.js'
 import { parseAddress } from '../net/address/address.js'
 import { type PeerPort, getPeerPort } from '../peer/port.js'
+import { pollWhile } from '../peer/shutdown/routine.js'
 import type { Telepathine } from '../telepathine.js'
 import { type Call, Dispatcher, type Missing } from '../work/index.js'
 import { decodeEvent } from './event.js'
@@ -17,7 +18,6 @@ import { JoinGate } from './join-gate.js'
 import { snapshot } from './snapshot.js'
 import type { UndeliveredError } from './types.js'
 import { isUid } from './uid.js'
-import { LayerShutdown } from '../peer/shutdown/layer-shutdown.js'
 import { getDispatcherInternals } from '../work/dispatcher.js'
 
 const log = createDebug('telepathine:servent')
@@ -76,8 +76,7 @@ export class ServentMesh {
   readonly #cleanups: (() => void)[] = []
   /** The number of workers and methods that are running on this node. */
   #runningCallCount = 0
-  readonly #shutdown: LayerShutdown
-  #rejectsRemoteWork = false
+  #stopped: Promise<void> | undefined
   #isStopped = false
 
   constructor(telepathine: Telepathine, handlers: MeshHandlers) {
@@ -99,11 +98,6 @@ export class ServentMesh {
         close: () => handlers.onStop(),
       }),
     )
-    this.#shutdown = new LayerShutdown(this.#port, {
-      hasWork: () => !this.#isStopped && getDispatcherInternals(this.#dispatcher).lifecycle.hasWork,
-      stopAcceptingRemoteWork: () => (this.#rejectsRemoteWork = true),
-      finishAndClose: () => this.#stop(),
-    })
     this.stalls = new StallDetector(this.#port.coalescer)
     this.joinGate = new JoinGate(this.#port, () => this.#isDiscovering())
   }
@@ -219,10 +213,14 @@ export class ServentMesh {
 
   /** Flushes pending events and disconnects from the other servents. The underlying peer keeps running. */
   stop(): Promise<void> {
-    return this.#shutdown.stop(undefined, 0)
+    return (this.#stopped ??= this.#stop())
   }
 
   async #stop(): Promise<void> {
+    const { clock, shutdown } = this.#port
+    const { limit } = getDispatcherInternals(this.#dispatcher).caller
+    const isAwaited = (): boolean => shutdown.isInGracePeriod && this.#runningCallCount + limit.pending > 0
+    if (isAwaited()) await pollWhile(clock, isAwaited)
     this.#isStopped = true
     this.joinGate.stop()
     await Promise.all([...this.#eventQueues.values()].map((queue) => queue.close()))
@@ -347,11 +345,7 @@ export class ServentMesh {
     const [kind, ...rest] = Array.isArray(message) ? (message as unknown[]) : []
     const isRemoved = kind === 'events' ? this.#removedPeerIds.get(from) === rest[0] : this.#removedPeerIds.has(from)
     if (isRemoved) throw new TelepathineError('ERR_DENIED', `${from} was removed`)
-    if (
-      kind !== 'events' &&
-      from !== this.#port.name &&
-      (this.#rejectsRemoteWork || this.#port.shutdown.isStoppingLayers)
-    ) {
+    if (kind !== 'events' && from !== this.#port.name && this.#port.shutdown.isStoppingLayers) {
       throw new TelepathineError('ERR_DRAINING', `${this.#port.name} is stopping`)
     }
     switch (kind) {

@@ -1,15 +1,14 @@
 import { TimeLimit } from '../common/async/time-limit.js'
 import { awaited, hasFakeTimers } from '../common/time/clock.js'
-import type { PendingShutdown } from '../peer/shutdown/hooks.js'
 import type { LocalService } from './server/incoming.js'
 import type { MessageRouter } from './wire/message-router.js'
 
 /** Withdraws one service. It rejects new work, and gives the service's calls and jobs a grace period to finish. */
-export class ServiceWithdrawal implements PendingShutdown {
+export class ServiceWithdrawal {
   readonly ended: Promise<void>
   readonly #router: MessageRouter
   readonly #service: LocalService
-  readonly #grace: TimeLimit
+  readonly grace: TimeLimit
 
   /**
    * Starts the withdrawal. If `awaitsResponses` is true, it also waits until callers have read their responses. A
@@ -18,30 +17,20 @@ export class ServiceWithdrawal implements PendingShutdown {
   constructor(router: MessageRouter, service: LocalService, graceMs: number, { awaitsResponses = false }) {
     this.#router = router
     this.#service = service
-    this.#grace = new TimeLimit(router.port.clock)
-    this.#grace.shorten(graceMs)
+    this.grace = new TimeLimit(router.port.clock)
+    this.grace.shorten(graceMs)
     this.ended = this.#run(awaitsResponses)
-  }
-
-  hasWork(): boolean {
-    return this.#router.hasWork(this.#service)
-  }
-
-  /** Shortens the grace period so that it ends at most `ms` from now. */
-  shorten(ms: number): void {
-    this.#grace.shorten(ms)
   }
 
   abort(): void {
     const service = this.#service
-    this.#grace.shorten(0)
     // Abort jobs before calls, because a job would use up an attempt if it failed due to an aborted nested call.
     this.#router.durable?.consumers.abort(service)
     this.#router.server.abort(service)
   }
 
   async #run(awaitsResponses: boolean): Promise<void> {
-    const [router, service, grace] = [this.#router, this.#service, this.#grace]
+    const [router, service, grace] = [this.#router, this.#service, this.grace]
     const callers = new Set(
       service.calls.values().flatMap(({ isCallerWaiting, session }) => (isCallerWaiting ? session.name : [])),
     )

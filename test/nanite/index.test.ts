@@ -385,7 +385,7 @@ t.test('an agent that is shutting down finishes running requests and rejects new
   t.strictSame(Object.keys((await cluster.answer('/mock/list', '', 'all')).results), [second])
   t.strictSame(told, [first])
   t.equal(isStopped, false)
-  await cluster.sim.run(1_000)
+  await cluster.sim.run(1_050)
   t.strictSame(running.outcomes[0]?.results, { [first]: 'at last' })
   t.equal(isStopped, true)
   t.strictSame(cluster.mocks[0]?.seen, [])

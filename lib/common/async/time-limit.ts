@@ -9,6 +9,7 @@ export class TimeLimit {
   /** One callback for each pending {@link onEnd} timer, which reschedules that timer when the deadline changes. */
   readonly #deadlineChangeListeners = new Set<() => void>()
   #deadline = Infinity
+  #cut: AbortController | undefined
 
   constructor(clock: Clock) {
     this.#clock = clock
@@ -22,9 +23,15 @@ export class TimeLimit {
     return this.leftMs === 0
   }
 
+  /** Aborts when a later call to `shorten(0)` ends the time limit, but not when it merely expires. */
+  get cutSignal(): AbortSignal {
+    return (this.#cut ??= new AbortController()).signal
+  }
+
   /** Moves the deadline to `ms` from now, unless it is already earlier. */
   shorten(ms: number): void {
     const endsAt = this.#clock.now() + ms
+    if (ms === 0) this.#cut?.abort()
     if (endsAt >= this.#deadline) return
     this.#deadline = endsAt
     for (const reschedule of this.#deadlineChangeListeners) reschedule()

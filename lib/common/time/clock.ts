@@ -102,6 +102,21 @@ export function hasFakeTimers(clock: Clock): boolean {
   return clock === systemClock && setTimeout !== realSetTimeout && !createsRealTimers()
 }
 
+/** Returns the clock's timers, which also fire in real time if a test has installed fake timers. */
+export function withRealTimers(clock: Clock): Pick<Clock, 'after'> {
+  if (!hasFakeTimers(clock)) return clock
+  return {
+    after(ms, run) {
+      const timer = realSetTimeout(run, ms).unref()
+      const cancel = clock.after(ms, run)
+      return () => {
+        timer.close()
+        cancel()
+      }
+    },
+  }
+}
+
 /**
  * Whether the global `setTimeout` creates real timers, as it does when a tracing agent merely wraps it. Returns false
  * for fake timers, and if the runtime can't list active timers.

@@ -3,9 +3,9 @@ import { outsideRequest } from '../../common/async/context.js'
 import { TelepathineError } from '../../common/errors.js'
 import { setLongTimeout } from '../../common/time/clock.js'
 import type { PeerPort } from '../../peer/port.js'
-import { settledWithin, sleep } from '../../common/async/wait.js'
+import { sleep } from '../../common/async/wait.js'
 import { type HandlerContext, runHandler } from '../../work/server/handler.js'
-import type { Call, Dispatcher, Withdraw } from '../../work/index.js'
+import type { Call, Dispatcher } from '../../work/index.js'
 import { EncodedValue } from '../../work/wire/payload.js'
 import type { LocalService } from '../../work/server/incoming.js'
 import { MessageRouter } from '../../work/wire/message-router.js'
@@ -83,7 +83,6 @@ export class PushInbox {
   readonly #requestService: LocalService
   /** The accepted pushes. Bounded by the number of slots plus the queue length. */
   readonly #pushes = new Set<AcceptedPush>()
-  readonly #withdrawService: Withdraw
   readonly #stopObservingPeer: () => void
   #waitingBytes = 0
   #isDraining = false
@@ -94,7 +93,7 @@ export class PushInbox {
     this.#router = port.getInstance(MessageRouter) as MessageRouter
     this.#requestService = this.#router.server.services.get(serviceName) as LocalService
     // This service needs no concurrency limit of its own, because pushes use the request service's slots.
-    this.#withdrawService = work.serve(pushServiceName, (input, call) => this.#acceptPush(input, call), {
+    work.serve(pushServiceName, (input, call) => this.#acceptPush(input, call), {
       concurrency: 1_000_000,
     })
     const pushes = this.#router.server.services.get(pushServiceName) as LocalService
@@ -126,14 +125,8 @@ export class PushInbox {
     return concurrency + maxQueue
   }
 
-  /** Rejects new pushes. After `graceMs`, aborts running pushes and returns waiting ones to their mappers. */
-  async stop(graceMs: number): Promise<void> {
-    const withdrawn = this.#withdrawService({ grace: Infinity })
-    const outcomes = Array.from(this.#pushes, ({ outcome }) => outcome)
-    if (graceMs > 0) await settledWithin(this.#deps.port.clock, graceMs, outcomes)
-    this.abandon()
+  close(): void {
     this.#stopObservingPeer()
-    await withdrawn
   }
 
   #acceptPush(input: unknown, call: Call): PushOutcome | Promise<PushOutcome> {

@@ -1,9 +1,8 @@
-import { StepSequence, type SequenceStep } from '../../common/async/step-sequence.js'
-import { TimeLimit } from '../../common/async/time-limit.js'
-import { setLongTimeout, type Clock } from '../../common/time/clock.js'
+import type { Clock } from '../../common/time/clock.js'
 import { TelepathineError } from '../../common/errors.js'
 import type { Reporter } from '../../common/warnings.js'
 import type { ShutdownRegistry } from './hooks.js'
+import { Shutdown } from './routine.js'
 
 /** Maximum number of peers listed in an error message. */
 const maxListedPeers = 5
@@ -19,81 +18,67 @@ const reservedForLeaveMs = 1_000
  */
 export class PeerShutdown {
   readonly #clock: Clock
-  /**
-   * The shortest `grace` passed to any `stop()` call before the drain ended. If it is undefined, shutdown waits only
-   * for the layers to send their pending data, and doesn't close them.
-   */
+  readonly #registry: ShutdownRegistry
+  readonly #shutdown: Shutdown
+  /** The shortest `grace` passed before the drain ended. Without one, the layers aren't closed. */
   #graceMs: number | undefined
-  /** The grace period, which starts once `drainMS` has elapsed. Later `stop()` calls can shorten it. */
-  readonly #gracePeriod: TimeLimit
-  #hasExplicitGrace = false
   #timeoutMs: number
-  /**
-   * When `stop()` was called with the `timeoutMS` option, or Infinity if it wasn't. With that option, a timeout makes
-   * `stop()` reject instead of printing a warning.
-   */
-  #explicitTimeoutSetAt = Infinity
-  #timeoutStartedAt = Infinity
-  /**
-   * How much of an explicit `timeoutMS` was spent waiting for layers that were already shutting down. It is deducted
-   * from the time for leaving the cluster, but not from the time that layers get to hand off their state.
-   */
-  #layerWaitMs = 0
-  #drainEndedAt = Infinity
-  #stepSequence: StepSequence | undefined
+  #hasExplicitTimeout = false
+  #cleanupStartedAt = Infinity
+  #leave: (() => Promise<void>) | undefined
+  #left: Promise<void> | undefined
+  #cancelAbort: (() => void) | undefined
+  #done: Promise<void> | undefined
   #timeoutError: TelepathineError | undefined
 
-  constructor(clock: Clock, timeoutMs: number) {
+  constructor(clock: Clock, registry: ShutdownRegistry, timeoutMs: number) {
     this.#clock = clock
-    this.#gracePeriod = new TimeLimit(clock)
+    this.#registry = registry
+    this.#shutdown = new Shutdown(clock, () => [...registry.layers])
     this.#timeoutMs = timeoutMs
   }
 
-  /**
-   * Runs the layers' shutdown hooks, and calls `leave` when they have finished or timed out. All layers complete each
-   * step before the next one starts, so that a layer isn't closed while another still needs it.
-   */
-  stopLayers(layers: ShutdownRegistry, leave: () => Promise<void>): Promise<void> {
-    this.#drainEndedAt = this.#clock.now()
-    this.#gracePeriod.shorten(this.#graceMs ?? Infinity)
-
-    if (this.closesLayers) {
-      const steps = [
-        () => layers.finishWork(() => this.#isWaitSkipped || this.#gracePeriod.isOver),
-        () => layers.abortWork(),
-        () => this.#startTimeout(),
-        () => layers.handOffState(this.#remainingLayerBudgetMs),
-        () => layers.flush(this.#remainingLayerBudgetMs),
-        () => layers.close(),
-      ]
-      return this.#runSteps(steps, () => Promise.all([...layers.killProcesses(), leave()]))
+  /** Runs the layers' hooks, and calls `leave` when they have finished or timed out. */
+  stopLayers(leave: () => Promise<void>): Promise<void> {
+    const [registry, shutdown] = [this.#registry, this.#shutdown]
+    this.#leave = () => {
+      this.#cancelAbort?.()
+      return (this.#left ??= leave())
     }
-
-    if (layers.hasBusyStoppingLayer) {
-      const steps = [
-        () => [layers.awaitLayerShutdowns(() => (this.#isWaitSkipped ? 0 : this.#remainingLayerWaitMs))],
-        () => this.#startTimeout(),
-        () => {
-          const aborted = this.#remainingLayerWaitMs <= 0 ? layers.abortLayerShutdowns() : []
-          return this.#abortFlushAfterGrace(layers, [...aborted, ...layers.flush(this.#remainingLayerBudgetMs)])
-        },
-      ]
-      return this.#runSteps(steps, leave)
-    }
-
-    const flushed = layers.flush(this.#layerBudgetMs)
-    if (flushed.length === 0) return leave()
-    return this.#runSteps([() => this.#startTimeout(), () => this.#abortFlushAfterGrace(layers, flushed)], leave)
+    shutdown.grace.shorten(this.#graceMs ?? (this.#hasExplicitTimeout ? this.#timeoutMs : Infinity))
+    return (this.#done = shutdown.run(async () => {
+      if (this.closesLayers) await this.#finishWork()
+      else if (registry.hasBusyStoppingLayer) await shutdown.waitWhile(() => registry.layerStops.size > 0)
+      for (const { grace } of registry.layerStops) grace.shorten(0)
+      this.#cleanupStartedAt = this.#clock.now()
+      await shutdown.cleanUp(this.#timeoutMs - this.#reservedMs, this.closesLayers, this.#leave)
+    }))
   }
 
-  /** Stops waiting for the layers, so that the peer leaves immediately. Does nothing if it isn't waiting. */
+  async #finishWork(): Promise<void> {
+    const registry = this.#registry
+    const startedAt = (registry.lastNonHandlerWorkAt = this.#clock.now())
+    registry.phase = 'finish'
+    await Promise.resolve()
+    await this.#shutdown.finishWork(() => {
+      const hasWork = registry.hasWorkOutsideHandlers
+      if (hasWork) registry.lastNonHandlerWorkAt = this.#clock.now()
+      // Poll at least once, because closing a connection can start more work.
+      return hasWork || this.#clock.now() < startedAt + 5
+    })
+    if (registry.phase === 'finish') registry.phase = 'leave'
+  }
+
+  /** Stops waiting for the layers, so that the peer leaves immediately. */
   skipLayerWait(): void {
-    this.#stepSequence?.fastForward()
+    if (this.pendingPromise === undefined) return
+    this.#shutdown.skipWaits()
+    void this.#leave?.()
   }
 
   /** The promise for the entire shutdown, or undefined if the peer isn't waiting for its layers. */
   get pendingPromise(): Promise<void> | undefined {
-    return this.#isWaitSkipped ? undefined : this.#stepSequence?.ended
+    return this.#left === undefined ? this.#done : undefined
   }
 
   /** Whether this shutdown closes the layers permanently. */
@@ -101,38 +86,35 @@ export class PeerShutdown {
     return this.#graceMs !== undefined
   }
 
-  /**
-   * Whether this shutdown has yet to start stopping the layers, because it is still draining or was only just
-   * requested.
-   */
+  /** Whether this shutdown is still draining, or was only just requested. */
   get isLayerStopPending(): boolean {
-    return this.#drainEndedAt === Infinity
+    return this.#leave === undefined
   }
 
   /** The time remaining for leaving the cluster. */
   get timeoutMs(): number {
-    return Math.max(this.#timeoutMs - this.#layerWaitMs - this.#spentMs, this.#timeoutMs - this.#layerBudgetMs)
+    return Math.max(this.#timeoutMs - Math.max(0, this.#clock.now() - this.#cleanupStartedAt), this.#reservedMs)
   }
 
-  /**
-   * Applies an explicit `grace`. It is measured from this call or from the end of the drain, whichever is later. If
-   * several callers pass one, the earliest deadline wins.
-   */
+  get #reservedMs(): number {
+    return Math.min(reservedForLeaveMs, this.#timeoutMs / 2)
+  }
+
+  /** Applies an explicit `grace`, measured from this call or from the end of the drain. The earliest deadline wins. */
   setGrace(graceMs: number): void {
-    this.#hasExplicitGrace = true
+    const shutdown = this.#shutdown
     if (this.isLayerStopPending) this.#graceMs = Math.min(this.#graceMs ?? Infinity, graceMs)
-    else this.#gracePeriod.shorten(graceMs)
+    else shutdown.grace.shorten(graceMs)
+    // A plain stop lets work run during the handoff.
+    if (!this.closesLayers && this.pendingPromise !== undefined)
+      this.#cancelAbort ??= shutdown.grace.onEnd(() => shutdown.abortWork())
   }
 
-  /**
-   * Applies an explicit `timeoutMS`, whose caller must later call {@link PeerShutdown.throwIfUnconfirmed}. If several
-   * callers pass one, the earliest deadline wins.
-   */
+  /** Applies an explicit `timeoutMS`, whose caller must later call {@link PeerShutdown.throwIfUnconfirmed}. */
   setExplicitTimeout(timeoutMs: number): void {
-    const now = this.#clock.now()
-    if (now + timeoutMs >= this.#explicitTimeoutSetAt + this.#timeoutMs) return
-    this.#timeoutMs = timeoutMs
-    this.#explicitTimeoutSetAt = now
+    this.#timeoutMs = this.#hasExplicitTimeout ? Math.min(this.#timeoutMs, timeoutMs) : timeoutMs
+    this.#hasExplicitTimeout = true
+    if (!this.isLayerStopPending && !this.closesLayers) this.#shutdown.grace.shorten(timeoutMs)
   }
 
   /**
@@ -149,7 +131,7 @@ export class PeerShutdown {
     const code = 'ERR_TIMEOUT'
     this.#timeoutError = new TelepathineError(code, `${cause}; ${remedy}`)
     const count = unconfirmed.length
-    const isHandled = this.#explicitTimeoutSetAt < Infinity
+    const isHandled = this.#hasExplicitTimeout
     reporter.report({
       code,
       subject: 'stop',
@@ -164,60 +146,5 @@ export class PeerShutdown {
   /** @throws TelepathineError `ERR_TIMEOUT` if other peers didn't acknowledge this peer's last writes in time */
   throwIfUnconfirmed(): void {
     if (this.#timeoutError !== undefined) throw this.#timeoutError
-  }
-
-  #runSteps(steps: SequenceStep[], last: () => Promise<unknown>): Promise<void> {
-    this.#stepSequence = new StepSequence(this.#clock, steps, last)
-    return this.#stepSequence.ended
-  }
-
-  /**
-   * Schedules the layers' `abortFlush` hooks for the end of the grace period, and returns `flushed` unchanged. A flush
-   * waits for running entity methods, so this lets a later `stop()` call limit that wait by passing `grace`.
-   */
-  #abortFlushAfterGrace(layers: ShutdownRegistry, flushed: Promise<unknown>[]): Promise<unknown>[] {
-    this.#stepSequence?.onDoneWaiting(this.#gracePeriod.onEnd(() => layers.abortFlush()))
-    return flushed
-  }
-
-  #startTimeout(): void {
-    this.#timeoutStartedAt = this.#clock.now()
-    this.#layerWaitMs = Math.max(0, this.#timeoutStartedAt - this.#overallTimeoutStartedAt)
-    this.#stepSequence?.onDoneWaiting(
-      setLongTimeout(this.#clock, this.#remainingLayerBudgetMs, () => this.skipLayerWait()),
-    )
-  }
-
-  /**
-   * The start time of the overall shutdown timeout, or Infinity if there is none. There is one only if `stop()` was
-   * called with `timeoutMS` but without `grace`. It also covers the wait for layers that were already shutting down.
-   */
-  get #overallTimeoutStartedAt(): number {
-    return this.#hasExplicitGrace ? Infinity : Math.max(this.#drainEndedAt, this.#explicitTimeoutSetAt)
-  }
-
-  /**
-   * The remaining time to wait for layers that were already shutting down. None of it is reserved for the later state
-   * handoff, because a reserve would abort work that could still finish within the timeout.
-   */
-  get #remainingLayerWaitMs(): number {
-    return Math.min(this.#gracePeriod.leftMs, this.#overallTimeoutStartedAt + this.#timeoutMs - this.#clock.now())
-  }
-
-  get #isWaitSkipped(): boolean {
-    return this.#stepSequence?.isDoneWaiting === true
-  }
-
-  /** The part of the shutdown timeout that the layers may use. The rest is reserved for leaving the cluster. */
-  get #layerBudgetMs(): number {
-    return this.#timeoutMs - Math.min(reservedForLeaveMs, this.#timeoutMs / 2)
-  }
-
-  get #remainingLayerBudgetMs(): number {
-    return this.#isWaitSkipped ? 0 : Math.max(0, this.#layerBudgetMs - this.#spentMs)
-  }
-
-  get #spentMs(): number {
-    return Math.max(0, this.#clock.now() - this.#timeoutStartedAt)
   }
 }
