@@ -63,6 +63,8 @@ export class HTTPServer implements HTTPService {
     this.#cleanups.push(
       startMetrics(port, queue),
       port.shutdown.add({
+        hasAcceptedWork: () =>
+          this.#gateway.pendingResponses().some(({ req, headersSent }) => req.method !== 'GET' && !headersSent),
         hasWorkOutsideHandlers: () => this.#gateway.pendingResponses().some((each) => this.#responsesToAwait.has(each)),
       }),
       routes.add([

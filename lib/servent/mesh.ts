@@ -345,7 +345,7 @@ export class ServentMesh {
     const [kind, ...rest] = Array.isArray(message) ? (message as unknown[]) : []
     const isRemoved = kind === 'events' ? this.#removedPeerIds.get(from) === rest[0] : this.#removedPeerIds.has(from)
     if (isRemoved) throw new TelepathineError('ERR_DENIED', `${from} was removed`)
-    if (kind !== 'events' && from !== this.#port.name && this.#port.shutdown.isStoppingLayers) {
+    if (kind !== 'events' && from !== this.#port.name && this.#port.shutdown.isStopping) {
       throw new TelepathineError('ERR_DRAINING', `${this.#port.name} is stopping`)
     }
     switch (kind) {

@@ -110,7 +110,7 @@ const parameters: Readonly<Record<string, Parameter>> = {
     'ms',
     (_, options) => new PhiAccrualDetector(options),
   ),
-  'StopOptions.drainMS': timed('ms', ({ peer }, drainMS) => ends(peer.stop({ drainMS }))),
+  'StopOptions.drainMS': timed('ms', ({ peer }, drainMS) => ends(peer.stop({ drainMS, grace: 0 }))),
   'StopOptions.grace': timed('ms', ({ peer }, grace) => ends(peer.stop({ grace }))),
   ...each('StopOptions', ['timeoutMS'], 'ms', (_, options) => new Telepathine(0).stop(options)),
 

@@ -37,6 +37,19 @@ export async function settledWithin(timers: Timers, ms: number, steps: readonly 
   await raceTimeout(timers, ms, Promise.allSettled(steps))
 }
 
+/** Returns a copy of `promise` that calls `notify` when it is awaited. `await` calls `then` only on a subclass. */
+export function notifyWhenAwaited(promise: Promise<void>, notify: () => void): Promise<void> {
+  return class extends Promise<void> {
+    // oxlint-disable-next-line unicorn/no-thenable
+    override then<A, B>(
+      ...callbacks: [(() => A | PromiseLike<A>)?, ((error: unknown) => B | PromiseLike<B>)?]
+    ): Promise<A | B> {
+      if (callbacks[0] !== undefined) notify()
+      return super.then(...callbacks)
+    }
+  }.resolve(promise)
+}
+
 /** A promise with the functions that settle it. */
 export interface Deferred<T> {
   readonly promise: Promise<T>

@@ -108,6 +108,15 @@ export class PushInbox {
     return this.#pushes.size > 0
   }
 
+  /** Whether a plain `peer.stop()` must wait for the agent. Its requests are streams, but are expected to end. */
+  get hasAcceptedWork(): boolean {
+    const { stopCallers } = this.#deps.port.shutdown
+    return (
+      this.#requestService.calls.values().some((call) => this.#router.pause.isAwaited(call)) ||
+      [...this.#pushes].some((push) => !stopCallers.has(push))
+    )
+  }
+
   /**
    * Rejects the pushes that haven't started, so that their mappers can resend them. Called just before the peer stops,
    * while the mappers are still reachable.

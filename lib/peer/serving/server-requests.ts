@@ -1,5 +1,5 @@
 import type { IncomingMessage, Server, ServerResponse } from 'node:http'
-import type { Http2Stream, IncomingHttpHeaders } from 'node:http2'
+import type { Http2Stream, ServerHttp2Stream, IncomingHttpHeaders } from 'node:http2'
 import type { Socket } from 'node:net'
 import type { TLSSocket } from 'node:tls'
 
@@ -56,6 +56,15 @@ export class ServerRequests {
     let count = this.#streams.size
     for (const responses of this.#responses.values()) count += this.#countUserResponses(responses)
     return count
+  }
+
+  /** Whether any of the requests in {@link count} is still waiting for its response to start. */
+  get hasUnanswered(): boolean {
+    const responses = [...this.#responses.values()].flatMap((each) => [...each])
+    return (
+      responses.some((each) => !each.headersSent && !this.#peerResponses.has(each)) ||
+      [...this.#streams].some((each) => !(each as ServerHttp2Stream).headersSent)
+    )
   }
 
   /** Tracks a response from the peer's own routes, so that its connection stays open. */

@@ -129,6 +129,7 @@ export class UserServer implements PortServer {
     const requests = this.#requests
     const closer = PortCloser.of(port)
     return {
+      hasAcceptedWork: () => port.isRunning && requests.hasUnanswered,
       stopAcceptingWork: () => {
         if (!port.isRunning) return
         this.#address = undefined

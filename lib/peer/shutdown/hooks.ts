@@ -5,8 +5,14 @@ import type { Clock } from '../../common/time/clock.js'
 /**
  * A layer's shutdown hooks, in the order in which they run. They must not throw or reject, must report any work or data
  * that they lose, and are called again if shutdowns overlap.
+ *
+ * Layers resume after a plain `peer.stop()`, so it runs only `pause`, `hasAcceptedWork`, `handOffState` and `flush`.
  */
 export interface ShutdownHooks {
+  /** Like `stopAcceptingWork`, but only until the peer starts again. */
+  pause?(): void
+  /** Like `isBusy`, but ignores work that may never end, such as streams and outgoing calls. */
+  hasAcceptedWork?(): boolean
   /** Stops accepting work from outside this peer. The layer keeps serving its own peer. */
   stopAcceptingWork?(): void
   /** Whether the layer has unfinished work. The grace period ends early once no layer has any. */
@@ -17,9 +23,9 @@ export interface ShutdownHooks {
   onAllIdle?(): void
   /** Called when the grace period ends. Aborts running work, and returns waiting work to its senders. */
   abortWork?(): void
-  /** Hands off state that must outlive this peer. It also runs in a plain `peer.stop()`. */
+  /** Hands off state that must outlive this peer. */
   handOffState?(limitMs: number): Promise<unknown> | undefined
-  /** Waits until other peers have received the layer's messages. It also runs in a plain `peer.stop()`. */
+  /** Waits until other peers have received the layer's messages. */
   flush?(limitMs: number): Promise<unknown> | undefined
   /** Closes the layer permanently. */
   close?(limitMs: number): Promise<unknown> | undefined
@@ -32,6 +38,8 @@ interface LayerStop {
   readonly hasExplicitGrace: boolean
 }
 
+/** The default time for accepted work. It leaves time for the handoff before Docker kills the process at 10 s. */
+export const defaultGraceMs = 5_000
 /** How long shutdown keeps accepting calls from code that no layer tracks, such as a socket's `close` listener. */
 const untrackedCallsGraceMs = 1_000
 
@@ -39,8 +47,14 @@ const untrackedCallsGraceMs = 1_000
 export class ShutdownRegistry {
   readonly layers = new Set<ShutdownHooks>()
   readonly layerStops = new Set<LayerStop>()
-  /** The phase of a shutdown with `grace`. See docs/stopping.md for a diagram. */
+  /** The handlers that are awaiting `peer.stop()`. A plain stop doesn't wait for them in turn. */
+  readonly stopCallers = new WeakSet<object>()
+  /** Set by the layer that runs handlers. */
+  getCurrentHandler: (() => object | undefined) | undefined
+  /** The phase of the peer's shutdown. See docs/stopping.md for a diagram. */
   phase: 'none' | 'drain' | 'finish' | 'leave' = 'none'
+  /** Whether the peer's shutdown has a `grace`, and therefore closes the layers permanently. */
+  closesLayers = false
   /** When the shutdown last saw {@link hasWorkOutsideHandlers}, or else when it started to wait for work. */
   lastNonHandlerWorkAt = 0
   readonly #clock: Clock
@@ -51,11 +65,16 @@ export class ShutdownRegistry {
 
   /** True from when the peer's `stop()` is called with `grace` until the grace period ends. */
   get isInGracePeriod(): boolean {
-    return this.phase === 'drain' || this.phase === 'finish'
+    return this.closesLayers && this.phase !== 'leave'
   }
 
   /** Whether a shutdown with `grace` is stopping the layers. This starts once `drainMS` has elapsed. */
   get isStoppingLayers(): boolean {
+    return this.closesLayers && this.isStopping
+  }
+
+  /** Whether the peer has stopped accepting work, with or without `grace`. */
+  get isStopping(): boolean {
     return this.phase === 'finish' || this.phase === 'leave'
   }
 
@@ -69,7 +88,15 @@ export class ShutdownRegistry {
 
   /** Whether to reject calls made outside handlers. A loop of such calls would otherwise use the whole grace period. */
   get rejectsUntrackedCalls(): boolean {
-    if (!this.isStoppingLayers) return false
+    return this.isStoppingLayers && this.#isPastCutoff
+  }
+
+  /** Whether to reject pushes to this peer's services from outside handlers, because they might never run. */
+  get rejectsUntrackedPushes(): boolean {
+    return this.phase === 'leave' || (this.phase === 'finish' && this.#isPastCutoff)
+  }
+
+  get #isPastCutoff(): boolean {
     return this.#clock.now() - this.lastNonHandlerWorkAt > untrackedCallsGraceMs && !this.hasWorkOutsideHandlers
   }
 
@@ -88,6 +115,8 @@ export class ShutdownRegistry {
 
   /** Called when the peer has stopped or is restarted. A drain continues, because `start()` doesn't cancel it. */
   reset(): void {
-    if (this.phase !== 'drain') this.phase = 'none'
+    if (this.phase === 'drain') return
+    this.phase = 'none'
+    this.closesLayers = false
   }
 }

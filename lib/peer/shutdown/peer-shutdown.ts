@@ -1,7 +1,7 @@
-import type { Clock } from '../../common/time/clock.js'
+import { hasFakeTimers, type Clock } from '../../common/time/clock.js'
 import { TelepathineError } from '../../common/errors.js'
 import type { Reporter } from '../../common/warnings.js'
-import type { ShutdownRegistry } from './hooks.js'
+import { defaultGraceMs, type ShutdownRegistry } from './hooks.js'
 import { Shutdown } from './routine.js'
 
 /** Maximum number of peers listed in an error message. */
@@ -24,7 +24,9 @@ export class PeerShutdown {
   #graceMs: number | undefined
   #timeoutMs: number
   #hasExplicitTimeout = false
-  #cleanupStartedAt = Infinity
+  #timeoutStartedAt = Infinity
+  /** Whether a plain stop gave up on accepted work. */
+  #isOverdue = false
   #leave: (() => Promise<void>) | undefined
   #left: Promise<void> | undefined
   #cancelAbort: (() => void) | undefined
@@ -41,32 +43,51 @@ export class PeerShutdown {
   /** Runs the layers' hooks, and calls `leave` when they have finished or timed out. */
   stopLayers(leave: () => Promise<void>): Promise<void> {
     const [registry, shutdown] = [this.#registry, this.#shutdown]
+    const endLayerStops = (): void => registry.layerStops.forEach(({ grace }) => grace.shorten(0))
     this.#leave = () => {
       this.#cancelAbort?.()
+      endLayerStops()
       return (this.#left ??= leave())
     }
     shutdown.grace.shorten(this.#graceMs ?? (this.#hasExplicitTimeout ? this.#timeoutMs : Infinity))
     return (this.#done = shutdown.run(async () => {
-      if (this.closesLayers) await this.#finishWork()
-      else if (registry.hasBusyStoppingLayer) await shutdown.waitWhile(() => registry.layerStops.size > 0)
-      for (const { grace } of registry.layerStops) grace.shorten(0)
-      this.#cleanupStartedAt = this.#clock.now()
+      registry.phase = 'finish'
+      const startedAt = (registry.lastNonHandlerWorkAt = this.#clock.now())
+      const finished = this.closesLayers ? this.#finishWork(startedAt) : this.#finishAcceptedWork(startedAt)
+      if (finished !== undefined) await finished
+      if (registry.phase === 'finish') registry.phase = 'leave'
+      endLayerStops()
+      // Without `grace`, an explicit `timeoutMS` also covers the wait for work.
+      this.#timeoutStartedAt = this.#hasExplicitTimeout && !this.closesLayers ? startedAt : this.#clock.now()
       await shutdown.cleanUp(this.#timeoutMs - this.#reservedMs, this.closesLayers, this.#leave)
     }))
   }
 
-  async #finishWork(): Promise<void> {
-    const registry = this.#registry
-    const startedAt = (registry.lastNonHandlerWorkAt = this.#clock.now())
-    registry.phase = 'finish'
+  async #finishWork(startedAt: number): Promise<void> {
     await Promise.resolve()
-    await this.#shutdown.finishWork(() => {
-      const hasWork = registry.hasWorkOutsideHandlers
-      if (hasWork) registry.lastNonHandlerWorkAt = this.#clock.now()
-      // Poll at least once, because closing a connection can start more work.
-      return hasWork || this.#clock.now() < startedAt + 5
-    })
-    if (registry.phase === 'finish') registry.phase = 'leave'
+    // Poll at least once, because closing a connection can start more work.
+    await this.#shutdown.finishWork(() => this.#pollWorkOutsideHandlers() || this.#clock.now() < startedAt + 5)
+  }
+
+  /** The first step of a plain stop. Returns undefined if the peer is idle, so that it can stop synchronously. */
+  #finishAcceptedWork(startedAt: number): Promise<void> | undefined {
+    const { layers, layerStops, hasBusyStoppingLayer } = this.#registry
+    // The time limit might never expire under fake timers.
+    const waitsForWork = !hasFakeTimers(this.#clock)
+    if (waitsForWork) for (const layer of layers) layer.pause?.()
+    const isBusy = (): boolean => {
+      this.#pollWorkOutsideHandlers()
+      const hasWork = waitsForWork && [...layers].some((layer) => layer.hasAcceptedWork?.())
+      this.#isOverdue = hasWork && this.#clock.now() >= startedAt + defaultGraceMs
+      return (hasWork && !this.#isOverdue) || (hasBusyStoppingLayer && layerStops.size > 0)
+    }
+    return isBusy() ? this.#shutdown.waitWhile(isBusy) : undefined
+  }
+
+  #pollWorkOutsideHandlers(): boolean {
+    const { hasWorkOutsideHandlers } = this.#registry
+    if (hasWorkOutsideHandlers) this.#registry.lastNonHandlerWorkAt = this.#clock.now()
+    return hasWorkOutsideHandlers
   }
 
   /** Stops waiting for the layers, so that the peer leaves immediately. */
@@ -93,7 +114,7 @@ export class PeerShutdown {
 
   /** The time remaining for leaving the cluster. */
   get timeoutMs(): number {
-    return Math.max(this.#timeoutMs - Math.max(0, this.#clock.now() - this.#cleanupStartedAt), this.#reservedMs)
+    return Math.max(this.#timeoutMs - Math.max(0, this.#clock.now() - this.#timeoutStartedAt), this.#reservedMs)
   }
 
   get #reservedMs(): number {
@@ -103,8 +124,13 @@ export class PeerShutdown {
   /** Applies an explicit `grace`, measured from this call or from the end of the drain. The earliest deadline wins. */
   setGrace(graceMs: number): void {
     const shutdown = this.#shutdown
-    if (this.isLayerStopPending) this.#graceMs = Math.min(this.#graceMs ?? Infinity, graceMs)
-    else shutdown.grace.shorten(graceMs)
+    if (this.isLayerStopPending) {
+      this.#graceMs = Math.min(this.#graceMs ?? Infinity, graceMs)
+      this.#registry.phase = 'drain'
+      this.#registry.closesLayers = true
+      return
+    }
+    shutdown.grace.shorten(graceMs)
     // A plain stop lets work run during the handoff.
     if (!this.closesLayers && this.pendingPromise !== undefined)
       this.#cancelAbort ??= shutdown.grace.onEnd(() => shutdown.abortWork())
@@ -115,6 +141,14 @@ export class PeerShutdown {
     this.#timeoutMs = this.#hasExplicitTimeout ? Math.min(this.#timeoutMs, timeoutMs) : timeoutMs
     this.#hasExplicitTimeout = true
     if (!this.isLayerStopPending && !this.closesLayers) this.#shutdown.grace.shorten(timeoutMs)
+  }
+
+  /** Warns if a plain stop gave up on accepted work. */
+  reportOverdue(name: string, reporter: Reporter): void {
+    if (!this.#isOverdue) return
+    const cause = `${name} stopped before all of its calls, jobs and requests had finished`
+    const remedy = `pass a grace longer than ${defaultGraceMs} ms to stop(), or end long polls first`
+    reporter.report({ code: 'ERR_TIMEOUT', subject: 'grace', cause, remedy })
   }
 
   /**

@@ -9,7 +9,7 @@ import type { ShutdownHooks } from './hooks.js'
 const firstRequestTimeoutMs = 1_000
 
 /**
- * Decides when a shutdown with `grace` closes the TCP port. Closing it early matters for a proxy without health checks,
+ * Decides when a shutdown closes the TCP port. Closing it early matters for a proxy without health checks,
  * which keeps sending requests until its connections are refused. Such a proxy also retries a POST elsewhere only after
  * a refused connection.
  *
@@ -47,7 +47,8 @@ export class PortCloser implements ShutdownHooks, PeerObserver {
   /** Called for each request that shutdown would wait for. Closes the port if the grace period has started. */
   onRequest(): void {
     this.onConnection()
-    if (this.#peerPort.shutdown.isStoppingLayers) this.#close()
+    const { isStoppingLayers, phase } = this.#peerPort.shutdown
+    if (isStoppingLayers || phase === 'finish') this.#close()
   }
 
   started(): void {

@@ -297,7 +297,7 @@ t.test("after the peer has stopped, work.stop() does not wait for a withdrawn se
     .stop()
     .then(() => work.stop())
     .then(() => (hasStopped = true))
-  await sim.run(3_000)
+  await captureWarnings(() => sim.run(6_000))
   t.ok(hasStopped)
 })
 

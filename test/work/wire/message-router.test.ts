@@ -20,8 +20,7 @@ async function calling() {
   await crew.sim.run(100)
   const restart = async (skewMs: number): Promise<Dispatcher> => {
     crew.sim.skewClock(0, skewMs)
-    void crew.peer(0).stop()
-    await crew.sim.run(1)
+    await crew.peer(0).stop({ grace: 0 })
     const work = new Dispatcher(crew.sim.restart(0))
     serve(work)
     await crew.sim.run(5_000)
@@ -118,7 +117,7 @@ t.test('stop() resolves even if the test does not advance the simulation', async
   await t.resolves(crew.work(1).stop())
 })
 
-t.test('peer.stop() makes a stopping dispatcher finish without waiting for its callers', async (t) => {
+t.test('peer.stop({ timeoutMS }) makes a stopping dispatcher finish without waiting for its callers', async (t) => {
   for (const stallMs of [0, 500]) {
     const crew = await Crew.of(2)
     crew.work(1).serve('name', () => 'worker')
@@ -127,7 +126,7 @@ t.test('peer.stop() makes a stopping dispatcher finish without waiting for its c
     crew.sim.pause(0, stallMs)
     const stopped = crew.watch(crew.work(1).stop())
     await crew.sim.run(20)
-    void crew.peer(1).stop()
+    crew.watch(crew.peer(1).stop({ timeoutMS: 10 }))
     t.ok((await crew.settles(stopped)).tookMs < 50)
   }
 })
