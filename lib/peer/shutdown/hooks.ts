@@ -46,7 +46,10 @@ const untrackedCallsGraceMs = 1_000
 /** Holds the hooks of a peer's layers, and tracks the phase of the peer's shutdown. */
 export class ShutdownRegistry {
   readonly layers = new Set<ShutdownHooks>()
-  readonly layerStops = new Set<LayerStop>()
+  /** The layers and services that are being stopped individually, with the promises of those stops. */
+  readonly layerStops = new Map<LayerStop, Promise<void>>()
+  /** The open queues that were passed to the peer's dispatchers. */
+  readonly queues = new Set<{ close(): Promise<void> }>()
   /** The handlers that are awaiting `peer.stop()`. A plain stop doesn't wait for them in turn. */
   readonly stopCallers = new WeakSet<object>()
   /** Set by the layer that runs handlers. */
@@ -109,7 +112,7 @@ export class ShutdownRegistry {
 
   /** Makes a plain `peer.stop()` wait for `done`, or end the stop's grace period if it can't wait that long. */
   track(stop: LayerStop, done: Promise<void>): Promise<void> {
-    this.layerStops.add(stop)
+    this.layerStops.set(stop, done)
     return done.finally(() => this.layerStops.delete(stop))
   }
 

@@ -30,7 +30,6 @@ export class PeerShutdown {
   #leave: (() => Promise<void>) | undefined
   #left: Promise<void> | undefined
   #cancelAbort: (() => void) | undefined
-  #done: Promise<void> | undefined
   #timeoutError: TelepathineError | undefined
 
   constructor(clock: Clock, registry: ShutdownRegistry, timeoutMs: number) {
@@ -43,14 +42,14 @@ export class PeerShutdown {
   /** Runs the layers' hooks, and calls `leave` when they have finished or timed out. */
   stopLayers(leave: () => Promise<void>): Promise<void> {
     const [registry, shutdown] = [this.#registry, this.#shutdown]
-    const endLayerStops = (): void => registry.layerStops.forEach(({ grace }) => grace.shorten(0))
+    const endLayerStops = (): void => registry.layerStops.forEach((_, { grace }) => grace.shorten(0))
     this.#leave = () => {
       this.#cancelAbort?.()
       endLayerStops()
       return (this.#left ??= leave())
     }
     shutdown.grace.shorten(this.#graceMs ?? (this.#hasExplicitTimeout ? this.#timeoutMs : Infinity))
-    return (this.#done = shutdown.run(async () => {
+    shutdown.run(async () => {
       registry.phase = 'finish'
       const startedAt = (registry.lastNonHandlerWorkAt = this.#clock.now())
       const finished = this.closesLayers ? this.#finishWork(startedAt) : this.#finishAcceptedWork(startedAt)
@@ -60,7 +59,8 @@ export class PeerShutdown {
       // Without `grace`, an explicit `timeoutMS` also covers the wait for work.
       this.#timeoutStartedAt = this.#hasExplicitTimeout && !this.closesLayers ? startedAt : this.#clock.now()
       await shutdown.cleanUp(this.#timeoutMs - this.#reservedMs, this.closesLayers, this.#leave)
-    }))
+    })
+    return shutdown.done
   }
 
   async #finishWork(startedAt: number): Promise<void> {
@@ -99,7 +99,7 @@ export class PeerShutdown {
 
   /** The promise for the entire shutdown, or undefined if the peer isn't waiting for its layers. */
   get pendingPromise(): Promise<void> | undefined {
-    return this.#left === undefined ? this.#done : undefined
+    return this.isLayerStopPending || this.#left !== undefined ? undefined : this.#shutdown.done
   }
 
   /** Whether this shutdown closes the layers permanently. */

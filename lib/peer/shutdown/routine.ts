@@ -5,7 +5,7 @@
  */
 import { outsideRequest } from '../../common/async/context.js'
 import { TimeLimit } from '../../common/async/time-limit.js'
-import { raceTimeout, sleep } from '../../common/async/wait.js'
+import { deferred, raceTimeout, sleep } from '../../common/async/wait.js'
 import { awaited, withRealTimers, type Clock } from '../../common/time/clock.js'
 import type { ShutdownHooks } from './hooks.js'
 
@@ -17,6 +17,7 @@ export class Shutdown {
   readonly grace: TimeLimit
   readonly #clock: Clock
   readonly #layers: () => readonly ShutdownHooks[]
+  readonly #done = deferred()
   readonly #skip = new AbortController()
 
   constructor(clock: Clock, layers: () => readonly ShutdownHooks[]) {
@@ -26,11 +27,19 @@ export class Shutdown {
   }
 
   /** Runs `steps` outside the caller's async context. A handler that called `stop()` would otherwise abort them. */
-  async run(steps: () => Promise<void>): Promise<void> {
+  run(steps: () => Promise<void>): void {
     const done = outsideRequest(steps)
-    await awaited(this.#clock, done)
-    this.skipWaits()
-    await done
+    void awaited(this.#clock, done)
+      .then(() => {
+        this.skipWaits()
+        return done
+      })
+      .then(this.#done.resolve, this.#done.reject)
+  }
+
+  /** Resolves when the steps have finished. It exists before they run, because a step can lead to another `stop()`. */
+  get done(): Promise<void> {
+    return this.#done.promise
   }
 
   /** Lets the remaining steps run without waiting for anything. */
