@@ -157,10 +157,10 @@ async function withFirstQueue() {
   return { cluster, sim: cluster.sim, tea }
 }
 
-t.test('a host without a queue warns on shutdown that its states are not copied into the queue', async (t) => {
+t.test('a host without a queue reports on shutdown that its states are not copied into the queue', async (t) => {
   const { cluster, tea } = await withFirstQueue()
   t.equal(await cluster.until(tea.read()), 0)
-  const warnings = await captureWarnings(() => cluster.until(cluster.at(0).stop()))
+  const warnings = await captureWarnings(() => t.rejects(cluster.until(cluster.at(0).stop()), { code: 'ERR_QUEUE' }))
   t.match(warnings, [/is dropping its states of counter, because they are not copied into a queue/])
   t.equal(warnings.length, 1)
 })

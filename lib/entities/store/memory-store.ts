@@ -3,6 +3,7 @@ import { deferred, sleep } from '../../common/async/wait.js'
 import { hash32 } from '../../common/pure/hash.js'
 import type { Clock } from '../../common/time/clock.js'
 import type { Caller } from '../../work/client/caller.js'
+import type { Loss } from '../../peer/shutdown/losses.js'
 import type { MessageRouter } from '../../work/wire/message-router.js'
 import { getRetryDelayMs } from '../retry-delay.js'
 import { noQueueStoreId, type Placement, shardCount, shardOf } from '../placement.js'
@@ -43,6 +44,8 @@ export interface MemoryEntityStoreDeps {
   readonly maxBytes: number
   readonly maxPayloadBytes: number
   readonly events: StoreEvents
+  /** Makes the shutdown that is in progress reject. */
+  readonly addLoss: (loss: Loss) => void
 }
 
 /** The most recent transfer of a shard to this host. */
@@ -134,16 +137,18 @@ export class MemoryEntityStore implements EntityStore {
   async end(): Promise<void> {
     this.#isEnded = true
     this.#discoveryDone.resolve()
+    const { router, type, placement, addLoss } = this.#deps
+    const hasSuccessor = placement.hasOtherHost(router.port.name)
     let unsent = 0
     for (const ownership of this.#shards.values()) {
-      if (ownership.isEnded) unsent += ownership.states.size
+      if (ownership.isEnded || hasSuccessor) unsent += ownership.states.size
       ownership.isEnded = true
     }
     this.#shards.clear()
     if (unsent === 0) return
-    const { router, type } = this.#deps
     const cause = `${router.port.name} stopped before handing off ${unsent} states of ${type}`
     const remedy = 'pass a higher grace or timeoutMS to stop(), or use a queue'
+    if (hasSuccessor) addLoss({ code: 'ERR_TIMEOUT', cause, remedy })
     router.port.reporter.report({
       code: 'ERR_TIMEOUT',
       subject: type,
@@ -210,7 +215,7 @@ export class MemoryEntityStore implements EntityStore {
    * Hosts that have a queue don't accept transfers, so the shard stays here until they are gone or this host stops.
    */
   async #handOffShard(shard: number, ownership: MemoryOwnership): Promise<void> {
-    const { placement, router, clock, type } = this.#deps
+    const { placement, router, clock, type, addLoss } = this.#deps
     ownership.isEnded = true
     const states = [...ownership.states].map(([key, each]): TransferredState => [
       key,
@@ -244,6 +249,7 @@ export class MemoryEntityStore implements EntityStore {
       } else if (!placement.has(router.port.name)) {
         const cause = `${router.port.name} is dropping its states of ${type}, because they are not copied into a queue`
         const remedy = 'the hosts with a queue have their own states'
+        addLoss({ code: 'ERR_QUEUE', cause, remedy })
         const count = states.length
         router.port.reporter.report({
           code: 'ERR_QUEUE',

@@ -2,6 +2,7 @@ import { AsyncResource } from 'node:async_hooks'
 import { outsideRequest } from '../../common/async/context.js'
 import { TelepathineError } from '../../common/errors.js'
 import { setLongTimeout } from '../../common/time/clock.js'
+import { addLostPush } from '../../peer/shutdown/aborted.js'
 import type { PeerPort } from '../../peer/port.js'
 import { sleep } from '../../common/async/wait.js'
 import { type HandlerContext, runHandler } from '../../work/server/handler.js'
@@ -208,6 +209,9 @@ export class PushInbox {
     const request = push.decode()
     if (request === undefined) return
     const { name } = this.#deps.port
+    // `agent.stop()` leaves the peer running, so it can rely on a connected mapper to report the push.
+    const layer = push.call.signal.aborted ? this.#requestService.layer : undefined
+    if (code === 'ERR_PEER_LOST' || code === 'ERR_DRAINING') addLostPush(this.#deps.port, request.type, push, layer)
     // A push that was returned to its mapper may also have run, because the mapper may have resent it to another agent.
     const maybeExecuted = code === 'ERR_PEER_LOST' || code === 'ERR_DRAINING' || code === 'ERR_NO_WORKER'
     const reason = `${name} ${pushFailures[code]}`

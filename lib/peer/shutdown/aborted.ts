@@ -1,5 +1,6 @@
 import type { LossKind } from '../../common/warnings.js'
 import type { PeerPort } from '../port.js'
+import type { ShutdownHooks } from './hooks.js'
 
 /**
  * Reports running work that was aborted by a shutdown. A process warning is printed only if the peer was stopped with
@@ -11,6 +12,13 @@ export function reportAbortedWork(port: PeerPort, lossKind: LossKind, name: stri
   const isHandled = !port.shutdown.isStoppingLayers
   const remedy = getGraceRemedy(port)
   port.reporter.report({ code: 'ERR_STOPPED', subject: name, cause, remedy, lossKind, count, isHandled })
+}
+
+/** Makes the shutdown that ended an accepted push reject, unless the push's own handler is awaiting that shutdown. */
+export function addLostPush(port: PeerPort, name: string, push: object, layer: ShutdownHooks | undefined): void {
+  if (port.shutdown.stopCallers.has(push)) return
+  const cause = `shutdown lost an accepted push of ${JSON.stringify(name)}`
+  port.shutdown.addLoss({ code: 'ERR_TIMEOUT', cause, remedy: 'pass a longer grace to stop(), or use jobs' }, layer)
 }
 
 export function getGraceRemedy({ shutdown }: PeerPort): string {

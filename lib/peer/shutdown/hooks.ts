@@ -1,6 +1,7 @@
 /** The hooks through which layers take part in a shutdown. `routine.ts` runs them. */
 import type { TimeLimit } from '../../common/async/time-limit.js'
 import type { Clock } from '../../common/time/clock.js'
+import type { Loss, Losses } from './losses.js'
 
 /**
  * A layer's shutdown hooks, in the order in which they run. They must not throw or reject, must report any work or data
@@ -36,6 +37,8 @@ interface LayerStop {
   readonly grace: TimeLimit
   /** Whether the application passed `grace`. */
   readonly hasExplicitGrace: boolean
+  /** Records the loss if this stop covers `layer`. */
+  addLoss?(loss: Loss, layer: ShutdownHooks): void
 }
 
 /** The default time for accepted work. It leaves time for the handoff before Docker kills the process at 10 s. */
@@ -60,6 +63,8 @@ export class ShutdownRegistry {
   closesLayers = false
   /** When the shutdown last saw {@link hasWorkOutsideHandlers}, or else when it started to wait for work. */
   lastNonHandlerWorkAt = 0
+  /** Set from the peer's first `stop()` call until that shutdown has finished. */
+  losses: Losses | undefined
   readonly #clock: Clock
 
   constructor(clock: Clock) {
@@ -108,6 +113,15 @@ export class ShutdownRegistry {
     this.layers.add(hooks)
     if (this.isStoppingLayers) queueMicrotask(() => this.layers.has(hooks) && hooks.stopAcceptingWork?.())
     return () => void this.layers.delete(hooks)
+  }
+
+  /**
+   * Makes the peer's `stop()` reject once it has finished, and likewise any layer's `stop()` that covers `layer`. It
+   * doesn't affect a later `stop()`, and doesn't log or count the loss.
+   */
+  addLoss(loss: Loss, layer?: ShutdownHooks): void {
+    this.losses?.add(loss)
+    if (layer !== undefined) for (const stop of this.layerStops.keys()) stop.addLoss?.(loss, layer)
   }
 
   /** Makes a plain `peer.stop()` wait for `done`, or end the stop's grace period if it can't wait that long. */

@@ -1,5 +1,4 @@
 import { hasFakeTimers, type Clock } from '../../common/time/clock.js'
-import { TelepathineError } from '../../common/errors.js'
 import type { Reporter } from '../../common/warnings.js'
 import { defaultGraceMs, type ShutdownRegistry } from './hooks.js'
 import { Shutdown } from './routine.js'
@@ -30,7 +29,6 @@ export class PeerShutdown {
   #leave: (() => Promise<void>) | undefined
   #left: Promise<void> | undefined
   #cancelAbort: (() => void) | undefined
-  #timeoutError: TelepathineError | undefined
 
   constructor(clock: Clock, registry: ShutdownRegistry, timeoutMs: number) {
     this.#clock = clock
@@ -136,7 +134,7 @@ export class PeerShutdown {
       this.#cancelAbort ??= shutdown.grace.onEnd(() => shutdown.abortWork())
   }
 
-  /** Applies an explicit `timeoutMS`, whose caller must later call {@link PeerShutdown.throwIfUnconfirmed}. */
+  /** Applies an explicit `timeoutMS`. A timeout then makes `stop()` reject instead of printing a warning. */
   setExplicitTimeout(timeoutMs: number): void {
     this.#timeoutMs = this.#hasExplicitTimeout ? Math.min(this.#timeoutMs, timeoutMs) : timeoutMs
     this.#hasExplicitTimeout = true
@@ -163,9 +161,9 @@ export class PeerShutdown {
     const cause = `${name} has stopped, but ${peers} did not confirm its last writes in time: ${effect}`
     const remedy = 'raise the timeoutMS option of stop(), or check the network if they are considered dead'
     const code = 'ERR_TIMEOUT'
-    this.#timeoutError = new TelepathineError(code, `${cause}; ${remedy}`)
     const count = unconfirmed.length
     const isHandled = this.#hasExplicitTimeout
+    if (isHandled) this.#registry.addLoss({ code, cause, remedy })
     reporter.report({
       code,
       subject: 'stop',
@@ -175,10 +173,5 @@ export class PeerShutdown {
       count,
       isHandled,
     })
-  }
-
-  /** @throws TelepathineError `ERR_TIMEOUT` if other peers didn't acknowledge this peer's last writes in time */
-  throwIfUnconfirmed(): void {
-    if (this.#timeoutError !== undefined) throw this.#timeoutError
   }
 }

@@ -26,6 +26,10 @@ export class Shutdown {
     this.#layers = layers
   }
 
+  covers(layer: ShutdownHooks): boolean {
+    return this.#layers().includes(layer)
+  }
+
   /** Runs `steps` outside the caller's async context. A handler that called `stop()` would otherwise abort them. */
   run(steps: () => Promise<void>): void {
     const done = outsideRequest(steps)

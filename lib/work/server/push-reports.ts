@@ -3,7 +3,7 @@ import { shortErrorMessage } from '../../peer/health/problems.js'
 import type { PeerPort } from '../../peer/port.js'
 import type { IncomingCall } from './incoming.js'
 import { isInvalidInput } from './validation.js'
-import { getGraceRemedy } from '../../peer/shutdown/aborted.js'
+import { addLostPush, getGraceRemedy } from '../../peer/shutdown/aborted.js'
 
 /** Reports failures of pushes that were already accepted, because their callers have no way to learn of them. */
 export class PushFailureReporter {
@@ -19,7 +19,9 @@ export class PushFailureReporter {
    * Reports a push that was ended by its deadline or by a shutdown, either before its handler started or while it was
    * running.
    */
-  reportLost({ service, session, hasStarted }: IncomingCall, { code, message }: TelepathineError): void {
+  reportLost(push: IncomingCall, { code, message }: TelepathineError): void {
+    const { service, session, hasStarted } = push
+    if (code === 'ERR_STOPPED') addLostPush(this.#port, service.name, push, service.layer)
     if (!hasStarted) this.#counts.dropped++
     const outcome = hasStarted ? 'aborted in its handler' : 'dropped before it ran'
     const cause = `a push of ${JSON.stringify(service.name)} from ${session.name} was ${outcome}: ${message}`

@@ -92,7 +92,7 @@ for (const [name, stop] of Object.entries(stops)) {
     await add()
     const hung = Promise.allSettled([entities.get('tea').hang()])
     await cluster.sim.run(10)
-    await captureWarnings(() => cluster.until(stop(cluster.members[owner]!)))
+    await captureWarnings(() => cluster.failure(stop(cluster.members[owner]!)))
     t.strictSame(await add(), [2, 2])
     t.match(await hung, [{ reason: { code: 'ERR_PEER_LOST', maybeExecuted: true } }])
   })
@@ -119,7 +119,8 @@ for (const layer of ['work', 'entities'] as const) {
   ] as const) {
     t.test(`with a ${hookMs} ms close hook, ${layer}.stop({ grace: 0 }) stores the "${state}" state`, async (t) => {
       const host = await hostWithHook(hookMs)
-      const warnings = await captureWarnings(() => host.cluster.until(host[layer].stop({ grace: 0 })))
+      const outcome = warned.length === 0 ? 'until' : 'failure'
+      const warnings = await captureWarnings(() => host.cluster[outcome](host[layer].stop({ grace: 0 })))
       t.equal(warnings.length, warned.length)
       t.match(warnings, warned)
       const successor = host.cluster.add()
@@ -131,7 +132,7 @@ for (const layer of ['work', 'entities'] as const) {
 
 t.test('warns if a close hook times out, whether the peer is stopping or the entity is idle', async (t) => {
   const [stopping, idle] = [await hostWithHook(60_000), await hostWithHook(60_000, 1_000)]
-  for (const run of [() => stopping.cluster.until(stopping.peer.stop()), () => idle.cluster.sim.run(32_000)]) {
+  for (const run of [() => stopping.cluster.failure(stopping.peer.stop()), () => idle.cluster.sim.run(32_000)]) {
     t.match(await captureWarnings(run), [/a hook of "doc" was abandoned/])
   }
 })
@@ -151,7 +152,8 @@ const hookRemedies: Record<string, [stop: (host: HookHost) => Promise<unknown>, 
 for (const [name, [stop, remedy]] of Object.entries(hookRemedies)) {
   t.test(`the warning about a timed-out close hook suggests the right fix for ${name}`, async (t) => {
     const host = await hostWithHook(60_000)
-    t.match(await captureWarnings(() => host.cluster.until(stop(host))), [remedy])
+    const rejects = () => t.rejects(host.cluster.until(stop(host)), { code: 'ERR_TIMEOUT', message: remedy })
+    t.match(await captureWarnings(rejects), [remedy])
   })
 }
 

@@ -71,8 +71,8 @@ for (const part of ['agent', 'peer'] as const) {
     for (const i of numbers(4)) mapper.push('/mail/send', i)
     await mapper.stop()
     await sim.run(500)
-    void (part === 'agent' ? cluster.agent(0) : cluster.peer(0)).stop({ grace: 0 })
-    await sim.run(1_000)
+    const stopped = (part === 'agent' ? cluster.agent(0) : cluster.peer(0)).stop({ grace: 0 })
+    await Promise.all([t.rejects(stopped, { message: /"\/mail\/send" \(2 times\)/ }), sim.run(1_000)])
     t.strictSame([sent(), lost], [[0, 1], []])
     t.match(facts(errors[0]).sort(), [
       [2, 'ERR_PEER_LOST'],

@@ -54,9 +54,8 @@ async function stage(t: Test) {
       const { peer: own, queue } = await peer()
       const errors: unknown[] = []
       own.on('error', (error) => void errors.push(error))
-      const mapper = new Mapper(own, { queue, persistent: true })
       await queue.close()
-      return { mapper, errors }
+      return { mapper: new Mapper(own, { queue, persistent: true }), errors }
     },
     async mapper(options: MapperOptions = {}) {
       const { peer: own, queue } = await peer()

@@ -196,8 +196,7 @@ t.test('outcome() rejects when its dispatcher stops or the queue is closed', asy
   t.equal(await Promise.race([own.catch(() => 'rejected'), work.peek(token)]), undefined, 'other waits continue')
   await Promise.all([t.rejects(own, { code: 'ERR_STOPPED' }), work.stop()])
   const again = new Dispatcher(peer, { queue })
-  await Promise.all([t.rejects(again.outcome(token), { code: 'ERR_QUEUE', message: /closed/ }), queue.close()])
-  await again.stop()
+  await Promise.all([t.rejects(again.outcome(token), { code: 'ERR_STOPPED' }), queue.close()])
   const late = new Dispatcher(peer, { queue })
   await t.rejects(late.outcome(token), { code: 'ERR_QUEUE' })
   await late.stop()
@@ -212,30 +211,34 @@ async function crewWith(): Promise<{ crew: Crew; engine: ManualEngine; queue: Qu
   return { crew, engine, queue, work }
 }
 
-t.test('closing the queue aborts handlers and releases all claimed jobs', async (t) => {
-  const { crew, queue, work } = await crewWith()
-  const reasons: unknown[] = []
-  work.serve(
-    'held',
-    (_: unknown, call) =>
-      new Promise((resolve) => {
-        call.signal.addEventListener('abort', () => {
-          reasons.push((call.signal.reason as Error).message)
-          resolve(1)
-        })
-      }),
-    { durable: true, concurrency: 1 },
-  )
-  const [token, next] = [await work.enqueue('held'), await work.enqueue('held')]
-  const waits = crew.watch(work.outcome(token))
-  await crew.sim.run(2_000)
-  const isHeld = (which: string) => crew.value(crew.work(1).request<boolean>(jobLookupService, which))
-  t.strictSame([await isHeld(token), await isHeld(next)], [true, true])
-  await queue.close()
-  t.match((await crew.settles(waits)).error, { code: 'ERR_QUEUE', message: 'the queue was closed' })
-  t.strictSame([await isHeld(token), await isHeld(next)], [false, false])
-  t.strictSame(reasons, ['the queue was closed'], 'the running handler is aborted')
-})
+t.test(
+  'a queue that closes under a running dispatcher aborts its handlers and releases all claimed jobs',
+  async (t) => {
+    const { crew, queue, work } = await crewWith()
+    const reasons: unknown[] = []
+    work.serve(
+      'held',
+      (_: unknown, call) =>
+        new Promise((resolve) => {
+          call.signal.addEventListener('abort', () => {
+            reasons.push((call.signal.reason as Error).message)
+            resolve(1)
+          })
+        }),
+      { durable: true, concurrency: 1 },
+    )
+    const [token, next] = [await work.enqueue('held'), await work.enqueue('held')]
+    const waits = crew.watch(work.outcome(token))
+    await crew.sim.run(2_000)
+    const isHeld = (which: string) => crew.value(crew.work(1).request<boolean>(jobLookupService, which))
+    t.strictSame([await isHeld(token), await isHeld(next)], [true, true])
+    queue.users.clear()
+    await queue.close()
+    t.match((await crew.settles(waits)).error, { code: 'ERR_QUEUE', message: 'the queue was closed' })
+    t.strictSame([await isHeld(token), await isHeld(next)], [false, false])
+    t.strictSame(reasons, ['the queue was closed'], 'the running handler is aborted')
+  },
+)
 
 t.test('stops retrying engine operations when the queue is closed', async (t) => {
   const { crew, engine, queue, work } = await crewWith()

@@ -103,7 +103,7 @@ t.test('a stopped peer leaves no timers running, and closing the queue rejects a
   const token = await crew.work(0).enqueue('x', '', { delay: 60_000 })
   await crew.peer(0).stop()
   t.strictSame(sim.violations, [])
-  await Promise.all([t.rejects(crew.work(1).outcome(token), { code: 'ERR_QUEUE' }), queue.close()])
+  await Promise.all([t.rejects(crew.work(1).outcome(token), { code: 'ERR_STOPPED' }), queue.close()])
 })
 
 t.test('each in-memory queue is independent and does not support backup()', async (t) => {

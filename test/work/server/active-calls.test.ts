@@ -121,7 +121,7 @@ t.test('pushed calls dropped by a timeout or shutdown are counted, with one warn
     await crew.value(Promise.all([0, 50, 50, undefined].map((timeout) => caller.push('it', 0, { timeout }))))
     await sim.run(100)
     t.equal(worker.stats.dropped, 2)
-    await crew.value(worker.stop({ grace: 0 }))
+    await t.rejects(worker.stop({ grace: 0 }), { code: 'ERR_TIMEOUT', message: /push of "it" \(2 times\)/ })
   })
   t.has(worker.stats, { dropped: 3, heldBytes: 0 })
   t.equal(warnings.length, 3)
