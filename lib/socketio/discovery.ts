@@ -1,11 +1,14 @@
+import { StallDetector } from '../common/time/stall-detector.js'
 import type { PeerPort } from '../peer/port.js'
 import { maxMessageBytes } from './message.js'
 import type { RemotePeer } from './remote-peer.js'
 
 /** While this peer is joining, how long a message is buffered for peers that it hasn't discovered yet. */
 const earlyMessageRetentionMs = 10_000
+/** How long after a stall this peer might still discover servers that started during it. */
+const catchUpMs = 1_000
 
-/** A message that was published while the peer was joining. */
+/** A message that was published while the peer was joining, or catching up after a stall. */
 export interface EarlyMessage {
   /** The UID of the server that sent the message. */
   readonly uid: string
@@ -43,18 +46,23 @@ interface ServerSearch {
 
 /**
  * Buffers messages and tracks requests while the Socket.IO servers on other peers are still unknown. That is the case
- * while this peer is joining, and until each other peer has sent its server list. A buffered message is only delivered
- * to peers that were already running when it was sent.
+ * while this peer is joining, just after its process has stalled, and until each other peer has sent its server list. A
+ * buffered message is only delivered to peers that were already running when it was sent.
  */
 export class ServerDiscovery {
   readonly #port: PeerPort
   readonly #bufferedMessages = new Set<BufferedMessage>()
   readonly #searches = new Set<ServerSearch>()
+  readonly #stallDetector: StallDetector
+  /** When the last stall ended. Only set while this peer is catching up. */
+  #resumedAt: number | undefined
+  #cancelCatchUp: (() => void) | undefined
   #bufferedBytes = 0
   #resolveJoined: (() => void) | undefined
 
   constructor(port: PeerPort) {
     this.#port = port
+    this.#stallDetector = new StallDetector(port.coalescer, () => this.#startCatchUp())
   }
 
   /**
@@ -65,12 +73,38 @@ export class ServerDiscovery {
     return !this.#port.isRunning || !this.#port.hasJoined
   }
 
+  /** Whether the process has just stalled, so that its list of servers might be out of date. */
+  get isCatchingUp(): boolean {
+    void this.#stallDetector.recovery()
+    return this.#resumedAt !== undefined
+  }
+
   get hasBufferedMessages(): boolean {
     return this.#bufferedMessages.size > 0
   }
 
   handleStart(): void {
+    this.#stallDetector.start()
     if (this.#port.hasJoined) this.finishJoin()
+  }
+
+  handleStop(): void {
+    this.#stallDetector.stop()
+    this.#cancelCatchUp?.()
+    this.#resumedAt = undefined
+    this.finishJoin()
+  }
+
+  #startCatchUp(): void {
+    const { clock } = this.#port
+    this.#resumedAt = clock.now()
+    this.#cancelCatchUp?.()
+    const cancel = (this.#cancelCatchUp = clock.after(catchUpMs, () => {
+      // If another stall delayed this timer, detecting it starts a new period.
+      if (!this.isCatchingUp || this.#cancelCatchUp !== cancel) return
+      this.#resumedAt = undefined
+      if (!this.isJoining) this.finishJoin()
+    }))
   }
 
   bufferMessage(message: EarlyMessage): void {
@@ -86,8 +120,8 @@ export class ServerDiscovery {
   }
 
   /**
-   * Resolves when this peer has finished joining, or returns undefined if no messages are buffered. Supports only one
-   * waiter at a time.
+   * Resolves when this peer has finished joining or catching up, or returns undefined if no messages are buffered.
+   * Supports only one waiter at a time.
    */
   waitForJoin(): Promise<void> | undefined {
     return this.#bufferedMessages.size === 0 ? undefined : new Promise((resolve) => (this.#resolveJoined = resolve))
@@ -97,6 +131,8 @@ export class ServerDiscovery {
   handlePeerFound(peer: RemotePeer): EarlyMessage[] {
     const startedAt = this.#port.getStartTime(peer.name)
     for (const { at, peers } of this.#searches) if (at !== undefined && startedAt <= at) peers.add(peer)
+    // A peer that started after the stall didn't miss anything because of it.
+    if (!this.isJoining && startedAt > (this.#resumedAt ?? Infinity)) return []
     const since = Math.max(startedAt, this.#port.clock.now() - earlyMessageRetentionMs)
     return [...this.#bufferedMessages].filter(({ at }) => at >= since)
   }
@@ -114,8 +150,7 @@ export class ServerDiscovery {
   }
 
   /**
-   * Drops the buffered messages and stops waiting for new peers. Call this when the local peer has joined or is
-   * stopping.
+   * Drops the buffered messages and stops waiting for new peers. Call this when the local peer has joined.
    */
   finishJoin(): void {
     this.#bufferedMessages.clear()

@@ -211,7 +211,12 @@ export class AdapterHub implements PeerObserver {
   hasReceivers(server: LocalServer): boolean {
     const { cluster, local } = this.#groups.get(server.group) ?? createServerGroup(server.group)
     for (const peer of this.#remotePeers.values()) if (peer.isInCluster(cluster)) return true
-    return local.size > (local.has(server) ? 1 : 0) || this.#discovery.isJoining
+    return local.size > (local.has(server) ? 1 : 0) || this.#mayHaveUnknownServers
+  }
+
+  /** A stall is ignored if no other peer has had a server, so that a lone server's emits stay cheap. */
+  get #mayHaveUnknownServers(): boolean {
+    return this.#discovery.isJoining || (this.#remotePeers.size > 0 && this.#discovery.isCatchingUp)
   }
 
   /**
@@ -234,7 +239,7 @@ export class AdapterHub implements PeerObserver {
       if (peer.isInCluster(cluster) && (!isVolatile || peer.canSendImmediately))
         this.#enqueueFromServer(server, peer, parts, importance)
     }
-    if (!isVolatile && this.#discovery.isJoining)
+    if (!isVolatile && this.#mayHaveUnknownServers)
       this.#discovery.bufferMessage({ uid: server.uid, group: server.group, parts })
   }
 
@@ -305,7 +310,7 @@ export class AdapterHub implements PeerObserver {
     this.#cancelMaintenance?.()
     this.#cancelDelayedAck = this.#cancelMaintenance = undefined
     for (const peer of this.#remotePeers.values()) this.#removeRemote(peer)
-    this.#discovery.finishJoin()
+    this.#discovery.handleStop()
     this.#isStopped = true
   }
 
@@ -402,10 +407,12 @@ export class AdapterHub implements PeerObserver {
     peer.isAlive = state === 'alive' || state === 'suspect'
     peer.failedAt = this.#port.clock.now()
     this.#ensureStreamStarted(peer)
-    if (peer.isAlive || sender > 0) {
-      for (const message of this.#discovery.handlePeerFound(peer)) this.#enqueueFromServer(message, peer, message.parts)
-    }
+    if (peer.isAlive || sender > 0) this.#sendBufferedMessages(peer)
     return peer
+  }
+
+  #sendBufferedMessages(peer: RemotePeer): void {
+    for (const message of this.#discovery.handlePeerFound(peer)) this.#enqueueFromServer(message, peer, message.parts)
   }
 
   #ensureStreamStarted(peer: RemotePeer): void {
@@ -425,6 +432,8 @@ export class AdapterHub implements PeerObserver {
     peer.resetForIncarnation(incarnation)
     this.#discovery.stopWaitingForPeer(peer)
     this.#ensureStreamStarted(peer)
+    // The peer may have restarted during a stall of this process.
+    if (!this.#discovery.isJoining) this.#sendBufferedMessages(peer)
   }
 
   #handlePeerAlive(peer: RemotePeer): void {
