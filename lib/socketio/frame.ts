@@ -10,6 +10,9 @@
  * A message consists of one or more parts. All parts sent to a peer are numbered, so that each is delivered once and in
  * order, even if the connection is replaced. `last` marks the end of a message. `start` marks the first part of a
  * stream, and tells the receiver not to wait for earlier parts.
+ *
+ * A frame without parts is an acknowledgment. If its sequence number isn't 0, it also asks the receiver to acknowledge
+ * without the usual delay.
  */
 
 /** The first byte of every frame, which distinguishes it from other protocols' frames. */

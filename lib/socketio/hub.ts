@@ -1,8 +1,10 @@
 import { type Clock, maxTimerDelayMs } from '../common/time/clock.js'
+import type { Report } from '../common/warnings.js'
 import type { Notice } from '../gossip/effects.js'
 import type { LinkDown } from '../net/transport.js'
 import { fromSystemKey, userKey } from '../peer/names.js'
 import type { PeerObserver, PeerPort } from '../peer/port.js'
+import { DisconnectListeners } from './disconnect-listeners.js'
 import { ServerDiscovery, type ServerSearchListener } from './discovery.js'
 import { frameMagic, partHeaderBytes, readHeader, splitIntoParts, frameVersion } from './frame.js'
 import { decodeMessage, encodeMessage, HubMessageKind } from './message.js'
@@ -20,8 +22,17 @@ const failedPeerRetentionMs = 30_000
 const closeTimeoutMs = 10_000
 /** For this long after another peer joins, it might have Socket.IO servers that this peer doesn't know about yet. */
 const recentJoinWindowMs = 1_000
+/** How much longer shutdown waits for `disconnect` listeners when the grace period has ended. */
+const listenersAfterGraceMs = 1_000
 const ackDelayMs = 50
 const maintenanceIntervalMs = 1_000
+
+const lateGoodbyesReport = {
+  code: 'ERR_STOPPED',
+  subject: 'Socket.IO disconnect',
+  cause: 'Socket.IO disconnect listeners emitted packets after this peer had left, so no other server received them',
+  remedy: 'pass grace to stop(), or call io.close() first',
+} as const
 
 /** One namespace on a local Socket.IO server, with the callbacks through which {@link AdapterHub} notifies it. */
 export interface LocalServer {
@@ -49,6 +60,7 @@ export interface LocalServer {
    * returned promise.
    */
   handOff?(): Promise<void> | undefined
+  hasClients?(): boolean
 }
 
 interface ServerGroup {
@@ -64,6 +76,7 @@ interface ServerGroup {
  */
 export class AdapterHub implements PeerObserver {
   readonly frameByte = frameMagic
+  readonly disconnectListeners: DisconnectListeners
   readonly #port: PeerPort
   readonly #discovery: ServerDiscovery
   readonly #localServers = new Map<string, LocalServer>()
@@ -83,9 +96,15 @@ export class AdapterHub implements PeerObserver {
   /** The peer that most recently became alive. */
   #lastJoiner = { name: '', at: -Infinity }
   #isAdvertised = false
+  /** True from the start of a shutdown until `stop()` settles. */
+  #isStopping = false
   #isStopped = false
   /** Whether shutdown is waiting for acknowledgments. */
   #isShutdownAwaitingAcks = false
+  /** False if the shutdown timed out before the flush, in which case a missing acknowledgment proves nothing. */
+  #hasTimeForAcks = true
+  /** The loss that makes the current `stop()` reject, unless the peer is restarted first. */
+  #loss: Pick<Report, 'code' | 'cause' | 'remedy'> | undefined
   /**
    * The number of packets that were emitted too late during shutdown, after the final flush. The servers on other peers
    * haven't received them.
@@ -105,8 +124,13 @@ export class AdapterHub implements PeerObserver {
   private constructor(port: PeerPort) {
     this.#port = port
     this.#discovery = new ServerDiscovery(port)
+    this.disconnectListeners = new DisconnectListeners(port.clock)
     port.observe(this)
-    port.shutdown.add({ flush: () => this.#handOffAndAwaitAcks() })
+    port.shutdown.add({
+      stopAcceptingWork: () => this.#beginShutdown(),
+      isBusy: () => this.disconnectListeners.isBusy,
+      flush: (limitMs) => this.#flushForShutdown(limitMs),
+    })
   }
 
   get shutdownRegistry(): ShutdownRegistry {
@@ -117,9 +141,9 @@ export class AdapterHub implements PeerObserver {
     return this.#port.clock
   }
 
-  /** Whether the peer has been stopped and hasn't restarted. */
-  get isStopped(): boolean {
-    return this.#isStopped
+  /** Whether the peer has started to shut down, and hasn't restarted. */
+  get isStoppingOrStopped(): boolean {
+    return this.#isStopping || this.#isStopped || this.#port.shutdown.isStoppingLayers
   }
 
   /** When the peer last started, according to its clock, or -Infinity if this hub hasn't seen it start. */
@@ -148,6 +172,11 @@ export class AdapterHub implements PeerObserver {
     for (const other of local) other.onServerLost(server.uid)
     this.#removeGroupIfEmpty(server.group)
     this.#enqueueForAllPeers([HubMessageKind.closed, server.uid])
+  }
+
+  /** Makes `stop()` reject unless the live peers acknowledge the packets sent so far. */
+  requireDelivery(): void {
+    for (const peer of this.#remotePeers.values()) peer.requireDelivery()
   }
 
   /** Resolves once all live peers have acknowledged the packets sent so far, or after `ms`. */
@@ -233,7 +262,7 @@ export class AdapterHub implements PeerObserver {
     const message = encodeMessage([HubMessageKind.message, server.uid, content])
     const parts = splitIntoParts(message)
     const importance = isVolatile || isOptional ? 'optional' : 'packet'
-    if (importance === 'packet' && this.hasLeft(server)) this.#latePacketCount++
+    if (importance === 'packet' && this.hasLeft(server)) this.#handleLatePacket(server)
     for (const other of local) if (other !== server) this.#deliverLocally(message, other)
     for (const peer of this.#remotePeers.values()) {
       if (peer.isInCluster(cluster) && (!isVolatile || peer.canSendImmediately))
@@ -241,6 +270,25 @@ export class AdapterHub implements PeerObserver {
     }
     if (!isVolatile && this.#mayHaveUnknownServers)
       this.#discovery.bufferMessage({ uid: server.uid, group: server.group, parts })
+    if (this.#isStopping && this.disconnectListeners.isInDeliberateCall) this.requireDelivery()
+  }
+
+  /** Only goodbyes make `stop()` reject, because a program can't be expected to stop its timers first. */
+  #handleLatePacket(server: LocalServer): void {
+    this.#latePacketCount++
+    const { isInDeliberateCall, isBusy } = this.disconnectListeners
+    if (this.#isStopping) {
+      if (isInDeliberateCall) this.#loss ??= lateGoodbyesReport
+    } else if (isInDeliberateCall && this.#port.shutdown.isStoppingLayers) {
+      // The peer had already stopped when `stop()` was called with `grace`.
+      this.#port.shutdown.addLoss(lateGoodbyesReport)
+    } else if (isInDeliberateCall || isBusy) {
+      // It is too late to reject. `io.close()` closes the server after its listeners have run, and rules out a restart.
+      queueMicrotask(() => {
+        if (this.isClosed(server) && !this.#port.isStarting)
+          this.#port.reporter.report({ ...lateGoodbyesReport, lossKind: 'packets' })
+      })
+    }
   }
 
   /**
@@ -260,7 +308,7 @@ export class AdapterHub implements PeerObserver {
 
   started(): void {
     this.#startedAt = this.clock.now()
-    this.#isAdvertised = this.#isShutdownAwaitingAcks = this.#isStopped = false
+    this.#isAdvertised = this.#isShutdownAwaitingAcks = this.#isStopping = this.#isStopped = false
     for (const server of this.#localServers.values()) if (this.hasLeft(server)) server.onRejoin?.()
     this.#groupsActiveAtShutdown.clear()
     this.#latePacketCount = 0
@@ -268,17 +316,45 @@ export class AdapterHub implements PeerObserver {
     this.#runMaintenance()
   }
 
-  #handOffAndAwaitAcks(): Promise<void> | undefined {
+  #beginShutdown(): void {
+    this.#isStopping ||= this.#port.isRunning
+    this.requireDelivery()
+  }
+
+  #flushForShutdown(limitMs: number): Promise<void> | undefined {
     // If the peer is already stopped, don't wait. Packets buffered for a restart must not delay a second `stop()`.
     if (this.#isStopped && !this.#port.isStarting) return undefined
-    const steps = [...this.#localServers.values()].map((server) => server.handOff?.())
+    this.#beginShutdown()
+    const servers = [...this.#localServers.values()]
+    const steps = servers.map((server) => server.handOff?.())
     const first = [...steps, this.#discovery.waitForJoin()].filter((step) => step !== undefined)
-    const isPending = [...this.#remotePeers.values()].some((peer) => peer.blocksShutdown)
-    if (first.length === 0 && !isPending) return undefined
-    this.#isShutdownAwaitingAcks = true
-    return Promise.all(first)
-      .then(() => this.waitForDelivery(maxTimerDelayMs))
-      .then(() => void (this.#isShutdownAwaitingAcks = false))
+    const peers = [...this.#remotePeers.values()]
+    // An `io.close()` call can still follow in the same tick.
+    const mayEmitGoodbyes = this.disconnectListeners.isBusy || servers.some((server) => server.hasClients?.())
+    const isPending = first.length > 0 || peers.some((peer) => peer.blocksShutdown)
+    if (!isPending && !(mayEmitGoodbyes && peers.some((peer) => peer.isAlive))) return undefined
+    this.#isShutdownAwaitingAcks = isPending
+    this.#hasTimeForAcks = limitMs > 0
+    // Leave at least half of the time for the acknowledgments.
+    const waitMs = Math.min(limitMs / 2, this.#port.shutdown.isStoppingLayers ? listenersAfterGraceMs : Infinity)
+    return this.#deliverLastPackets(first, this.clock.now() + waitMs)
+  }
+
+  /** Waits for `first`, for `disconnect` listeners up to the time `until`, and then for acknowledgments. */
+  async #deliverLastPackets(first: readonly Promise<void>[], until: number): Promise<void> {
+    const listeners = this.disconnectListeners
+    const { incarnation } = this.#port
+    await Promise.all(first)
+    let count: number
+    do {
+      count = listeners.deliberateCount
+      if (listeners.isBusy) await listeners.finished(until)
+      if (this.#isStopped || this.#port.incarnation !== incarnation) return
+      this.#isShutdownAwaitingAcks = true
+      this.requireDelivery()
+      await this.waitForDelivery(maxTimerDelayMs)
+      this.#isShutdownAwaitingAcks = false
+    } while (listeners.deliberateCount !== count && this.clock.now() < until)
   }
 
   startCancelled(): void {
@@ -295,7 +371,8 @@ export class AdapterHub implements PeerObserver {
   stopping(): void {
     for (const peer of this.#remotePeers.values()) {
       if (peer.isAlive) for (const group of peer.servers.values()) this.#groupsActiveAtShutdown.add(group)
-      if (peer.flushFinal() && !(this.#isShutdownAwaitingAcks && peer.hasUnackedPackets)) continue
+      const isSent = peer.flushFinal() && (peer.isAlive || !peer.lacksRequiredPackets)
+      if (isSent && !(this.#isShutdownAwaitingAcks && peer.hasUnackedPackets)) continue
       const remedy = peer.isAlive ? 'raise the timeoutMS option of stop()' : 'that peer is not responding'
       const cause = `Socket.IO servers at ${peer.name} may be missing the last packets from this stopped peer`
       this.#port.reporter.report({
@@ -305,6 +382,8 @@ export class AdapterHub implements PeerObserver {
         remedy,
         lossKind: 'packets',
       })
+      if (peer.lacksRequiredPackets && (!isSent || this.#hasTimeForAcks))
+        this.#loss ??= { code: 'ERR_TIMEOUT', cause, remedy }
     }
     this.#cancelDelayedAck?.()
     this.#cancelMaintenance?.()
@@ -316,9 +395,13 @@ export class AdapterHub implements PeerObserver {
 
   stopped(): void {
     const count = this.#latePacketCount
+    const loss = this.#loss
     this.#latePacketCount = 0
+    this.#loss = undefined
+    this.#isStopping = false
     // If the peer is restarting, the packets will still be delivered.
     if (this.#port.isStarting) return
+    if (loss !== undefined) this.#port.shutdown.addLoss(loss)
     this.#port.reporter.report({
       code: 'ERR_STOPPED',
       subject: 'Socket.IO stop',
@@ -359,7 +442,9 @@ export class AdapterHub implements PeerObserver {
    * or reveals that the remote process is gone.
    */
   linkDown(name: string, how: LinkDown): void {
-    if (how === 'closed') this.#remotePeers.get(name)?.resend()
+    const peer = this.#remotePeers.get(name)
+    if (how === 'closed') peer?.resend()
+    else if (how === 'refused' && peer !== undefined) peer.isGone = true
   }
 
   drained(name: string): void {
@@ -438,6 +523,7 @@ export class AdapterHub implements PeerObserver {
 
   #handlePeerAlive(peer: RemotePeer): void {
     peer.isAlive = true
+    peer.isGone = false
     this.#ensureStreamStarted(peer)
     peer.resend()
     for (const [uid, group] of peer.servers)
@@ -447,6 +533,7 @@ export class AdapterHub implements PeerObserver {
   #handlePeerStopped(peer: RemotePeer, hasLeft: boolean): void {
     peer.markStopped()
     this.#discovery.stopWaitingForPeer(peer)
+    peer.isGone ||= hasLeft
     if (hasLeft) peer.close()
     for (const [uid, group] of peer.servers) this.#notifyServerLost(uid, group)
   }
@@ -561,13 +648,15 @@ export class AdapterHub implements PeerObserver {
 
   #enqueueForPeer(peer: RemotePeer, parts: readonly Uint8Array[], importance?: MessageImportance): void {
     if (!peer.add(parts, importance)) {
-      this.#port.reporter.report({
+      const report = {
         code: 'ERR_OVERLOAD',
         subject: peer.name,
         cause: `Socket.IO servers at ${peer.name} are too slow: messages to them were dropped`,
         remedy: 'send less, or look for a stall on that peer',
         lossKind: 'packets',
-      })
+      } as const
+      this.#port.reporter.report(report)
+      if (peer.isAlive && this.#isStopping) this.#loss ??= report
       peer.close()
       this.#ensureStreamStarted(peer)
     }

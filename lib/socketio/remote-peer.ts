@@ -41,6 +41,8 @@ export class RemotePeer {
   /** The peer's incarnation, or 0 if it isn't known yet. */
   incarnation = 0
   isAlive = false
+  /** Whether the peer is known to have left or exited, so that it has no clients that could miss a packet. */
+  isGone = false
   /** When the peer was last seen to fail, according to the local clock. Meaningful only while `isAlive` is false. */
   failedAt = Infinity
   /** Maps the UID of each of the peer's servers to its group. */
@@ -77,6 +79,8 @@ export class RemotePeer {
    */
   #lastPacketSequence = 0
   #lastAwaitedSequence = 0
+  /** The last message part that a shutdown must deliver, or undefined if there is none or it has been acknowledged. */
+  #requiredSequence: number | undefined
 
   /**
    * @param firstSequence the sequence number of the first outgoing message part. It must be higher than any that the
@@ -111,6 +115,19 @@ export class RemotePeer {
   /** Whether any packets are unacknowledged. */
   get hasUnackedPackets(): boolean {
     return this.#lastPacketSequence >= this.#outbox.first
+  }
+
+  /** Whether any packets that were marked by {@link RemotePeer.requireDelivery} are unacknowledged. */
+  get lacksRequiredPackets(): boolean {
+    return this.#requiredSequence !== undefined && !this.isGone
+  }
+
+  /**
+   * Marks the packets sent so far as ones that the shutdown must deliver. A peer that has already failed is exempt,
+   * because a partition can't be distinguished from a host that was switched off.
+   */
+  requireDelivery(): void {
+    if (this.isAlive && this.hasUnackedPackets) this.#requiredSequence = this.#lastPacketSequence
   }
 
   /** Whether shutdown has to wait for this peer to acknowledge messages. */
@@ -171,7 +188,11 @@ export class RemotePeer {
 
   /** Resolves once the peer has acknowledged the packets sent so far or has failed, or after `ms`. */
   async waitForDelivery(ms: number): Promise<void> {
-    if (this.blocksShutdown) await this.#outbox.flushed(this.#port.clock, ms)
+    if (!this.blocksShutdown) return
+    // Request an immediate acknowledgment, which must follow the packets.
+    this.flush()
+    this.#sendFrame(this.#outbox.firstUnsentSequence, [])
+    await this.#outbox.flushed(this.#port.clock, ms)
   }
 
   /** Records that the peer has failed or left. */
@@ -209,6 +230,8 @@ export class RemotePeer {
   resetForIncarnation(incarnation: number): void {
     this.incarnation = incarnation
     this.hasServerList = false
+    this.isGone = false
+    this.#requiredSequence = undefined
     this.#assembler = new MessageAssembler(maxMessageBytes, this.#deliver)
     this.close()
   }
@@ -224,6 +247,7 @@ export class RemotePeer {
     const isNewStream = startsStream(frame) && first > this.#assembler.lastReceivedSequence
     if (acknowledged > 0) {
       this.#outbox.acknowledgeThrough(acknowledged)
+      if (acknowledged >= (this.#requiredSequence ?? Infinity)) this.#requiredSequence = undefined
       this.#isStreamAcked ||= isNewStream || this.#assembler.lastReceivedSequence > 0
     } else if (isNewStream && this.#isStreamAcked) {
       this.close()
@@ -233,6 +257,7 @@ export class RemotePeer {
   /** Processes the message data in a frame. Returns false if the frame is malformed or a message is too large. */
   receive(header: FrameHeader, frame: Buffer): boolean {
     this.#needsAck ||= frame.length > frameHeaderBytes
+    if (frame.length === frameHeaderBytes && header.first > 0) this.sendAck()
     return this.#assembler.addFrame(header.first, frame)
   }
 
