@@ -132,9 +132,16 @@ export class ServerDiscovery {
     const startedAt = this.#port.getStartTime(peer.name)
     for (const { at, peers } of this.#searches) if (at !== undefined && startedAt <= at) peers.add(peer)
     // A peer that started after the stall didn't miss anything because of it.
-    if (!this.isJoining && startedAt > (this.#resumedAt ?? Infinity)) return []
+    if (!this.isJoining && this.#estimateStartTime(peer) > (this.#resumedAt ?? Infinity)) return []
     const since = Math.max(startedAt, this.#port.clock.now() - earlyMessageRetentionMs)
     return [...this.#bufferedMessages].filter(({ at }) => at >= since)
+  }
+
+  /** A frame can arrive before any gossip about its sender, whose incarnation is the wall-clock time of its start. */
+  #estimateStartTime({ name, incarnation }: RemotePeer): number {
+    const { clock, state } = this.#port
+    if (state.view.peer(name)?.incarnation === incarnation) return this.#port.getStartTime(name)
+    return clock.now() - (clock.wall() - incarnation)
   }
 
   /**

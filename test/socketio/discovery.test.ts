@@ -45,8 +45,8 @@ for (const isReplaced of [false, true]) {
   })
 }
 
-async function setUp() {
-  const cluster = new VirtualCluster(2)
+async function setUp(seed = 1) {
+  const cluster = new VirtualCluster(3, {}, seed)
   await cluster.sim.run(2_000)
   const received: unknown[] = []
   const listen = ({ io }: VirtualServer): unknown => io.on('job', (step) => received.push(step))
@@ -66,15 +66,18 @@ t.test("a server that restarted during a worker's stall gets its packets once an
 })
 
 t.test("a server that starts just after a stall doesn't get earlier packets, even if the clocks differ", async (t) => {
-  const { cluster, sim, worker, received, listen } = await setUp()
-  sim.skewClock(1, 300)
-  sim.pause(1, 3_000)
-  await sim.run(3_500)
-  worker.io.serverSideEmit('job', 1)
-  await sim.run(100)
-  listen(cluster.add())
-  await sim.run(3_000)
-  worker.io.serverSideEmit('job', 2)
-  await sim.run(100)
-  t.strictSame(received, [2])
+  // Depending on the seed, either a frame or gossip reveals the new server first.
+  for (const seed of [1, 2, 3, 4]) {
+    const { cluster, sim, worker, received, listen } = await setUp(seed)
+    sim.skewClock(1, 300)
+    sim.pause(1, 3_000)
+    await sim.run(3_500)
+    worker.io.serverSideEmit('job', 1)
+    await sim.run(100)
+    listen(cluster.add())
+    await sim.run(3_000)
+    worker.io.serverSideEmit('job', 2)
+    await sim.run(100)
+    t.strictSame(received, [2])
+  }
 })
