@@ -50,7 +50,10 @@ export class DisconnectListeners {
     return this.#deadlines.size > 0
   }
 
-  /** Patches a socket, because Socket.IO doesn't notify adapters before `disconnecting`, and ignores what listeners return. */
+  /**
+   * Patches a socket, because Socket.IO doesn't notify adapters before `disconnecting`, and ignores what listeners
+   * return.
+   */
   watch(socket: ListenedSocket): void {
     socket.emitReserved = this.#emitReserved
   }

@@ -96,8 +96,8 @@ export class AdapterHub implements PeerObserver {
   /** The peer that most recently became alive. */
   #lastJoiner = { name: '', at: -Infinity }
   #isAdvertised = false
-  /** True from the start of a shutdown until `stop()` settles. */
-  #isStopping = false
+  /** When the current shutdown started, or Infinity if there is none. */
+  #shutdownStartedAt = Infinity
   #isStopped = false
   /** Whether shutdown is waiting for acknowledgments. */
   #isShutdownAwaitingAcks = false
@@ -141,6 +141,10 @@ export class AdapterHub implements PeerObserver {
     return this.#port.clock
   }
 
+  get #isStopping(): boolean {
+    return this.#shutdownStartedAt < Infinity
+  }
+
   /** Whether the peer has started to shut down, and hasn't restarted. */
   get isStoppingOrStopped(): boolean {
     return this.#isStopping || this.#isStopped || this.#port.shutdown.isStoppingLayers
@@ -174,9 +178,9 @@ export class AdapterHub implements PeerObserver {
     this.#enqueueForAllPeers([HubMessageKind.closed, server.uid])
   }
 
-  /** Makes `stop()` reject unless the live peers acknowledge the packets sent so far. */
+  /** Makes `stop()` reject unless the other peers acknowledge the packets sent so far. */
   requireDelivery(): void {
-    for (const peer of this.#remotePeers.values()) peer.requireDelivery()
+    for (const peer of this.#remotePeers.values()) peer.requireDelivery(this.#shutdownStartedAt)
   }
 
   /** Resolves once all live peers have acknowledged the packets sent so far, or after `ms`. */
@@ -308,7 +312,7 @@ export class AdapterHub implements PeerObserver {
 
   started(): void {
     this.#startedAt = this.clock.now()
-    this.#isAdvertised = this.#isShutdownAwaitingAcks = this.#isStopping = this.#isStopped = false
+    this.#isAdvertised = this.#isShutdownAwaitingAcks = this.#isStopped = false
     for (const server of this.#localServers.values()) if (this.hasLeft(server)) server.onRejoin?.()
     this.#groupsActiveAtShutdown.clear()
     this.#latePacketCount = 0
@@ -317,7 +321,7 @@ export class AdapterHub implements PeerObserver {
   }
 
   #beginShutdown(): void {
-    this.#isStopping ||= this.#port.isRunning
+    if (this.#port.isRunning && !this.#isStopping) this.#shutdownStartedAt = this.clock.now()
     this.requireDelivery()
   }
 
@@ -332,7 +336,7 @@ export class AdapterHub implements PeerObserver {
     // An `io.close()` call can still follow in the same tick.
     const mayEmitGoodbyes = this.disconnectListeners.isBusy || servers.some((server) => server.hasClients?.())
     const isPending = first.length > 0 || peers.some((peer) => peer.blocksShutdown)
-    if (!isPending && !(mayEmitGoodbyes && peers.some((peer) => peer.isAlive))) return undefined
+    if (!isPending && !(mayEmitGoodbyes && peers.some((peer) => peer.isOpen))) return undefined
     this.#isShutdownAwaitingAcks = isPending
     this.#hasTimeForAcks = limitMs > 0
     // Leave at least half of the time for the acknowledgments.
@@ -398,7 +402,7 @@ export class AdapterHub implements PeerObserver {
     const loss = this.#loss
     this.#latePacketCount = 0
     this.#loss = undefined
-    this.#isStopping = false
+    this.#shutdownStartedAt = Infinity
     // If the peer is restarting, the packets will still be delivered.
     if (this.#port.isStarting) return
     if (loss !== undefined) this.#port.shutdown.addLoss(loss)

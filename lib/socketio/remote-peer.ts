@@ -123,11 +123,12 @@ export class RemotePeer {
   }
 
   /**
-   * Marks the packets sent so far as ones that the shutdown must deliver. A peer that has already failed is exempt,
-   * because a partition can't be distinguished from a host that was switched off.
+   * Marks the packets sent so far as ones that the shutdown must deliver. A peer that failed before the time `since`
+   * is exempt, because a partition can't be distinguished from a host that was switched off.
    */
-  requireDelivery(): void {
-    if (this.isAlive && this.hasUnackedPackets) this.#requiredSequence = this.#lastPacketSequence
+  requireDelivery(since: number): void {
+    if ((this.isAlive || this.failedAt >= since) && this.hasUnackedPackets)
+      this.#requiredSequence = this.#lastPacketSequence
   }
 
   /** Whether shutdown has to wait for this peer to acknowledge messages. */

@@ -110,7 +110,8 @@ for (const closes of [true, false]) {
 
 t.test('stop() rejects if a partition keeps a goodbye from arriving', async (t) => {
   const { cluster, sim, peer, io, socket, sleep } = await setUp()
-  socket.on('disconnect', () => sleep(100).then(() => io.serverSideEmit('left', 1)))
+  // By then, the other peer is considered dead.
+  socket.on('disconnect', () => sleep(4_000).then(() => io.serverSideEmit('left', 1)))
   sim.partition([0], [1])
   await captureWarnings(() =>
     cluster.finish(Promise.all([t.rejects(peer.stop(), { code: 'ERR_TIMEOUT' }), io.close()])),

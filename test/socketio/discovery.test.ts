@@ -3,8 +3,8 @@ import { captureWarnings } from '../fixtures/warnings.js'
 import { VirtualCluster, VirtualServer } from './recovery/fixtures/virtual.js'
 
 /**
- * Has a worker block its event loop for 6 s and then emit `done`. Meanwhile, a server is added and the client moves to it. If
- * `isReplaced` is set, the old server then stops, and so does the worker after its job.
+ * Has a worker block its event loop for 6 s and then emit `done`. Meanwhile, a server is added and the client
+ * moves to it. If `isReplaced` is set, the old server then stops, and so does the worker after its job.
  */
 async function emitAfterJob(isReplaced: boolean) {
   const cluster = new VirtualCluster(2)
