@@ -1,5 +1,4 @@
 import { type Clock, maxTimerDelayMs } from '../common/time/clock.js'
-import type { Report } from '../common/warnings.js'
 import type { Notice } from '../gossip/effects.js'
 import type { LinkDown } from '../net/transport.js'
 import { fromSystemKey, userKey } from '../peer/names.js'
@@ -10,6 +9,7 @@ import { frameMagic, partHeaderBytes, readHeader, splitIntoParts, frameVersion }
 import { decodeMessage, encodeMessage, HubMessageKind } from './message.js'
 import { type MessageImportance, RemotePeer } from './remote-peer.js'
 import type { ShutdownRegistry } from '../peer/shutdown/hooks.js'
+import type { Loss } from '../peer/shutdown/losses.js'
 
 /**
  * The name of the system key with which a peer advertises that it has Socket.IO servers. Its value is the frame
@@ -104,7 +104,7 @@ export class AdapterHub implements PeerObserver {
   /** False if the shutdown timed out before the flush, in which case a missing acknowledgment proves nothing. */
   #hasTimeForAcks = true
   /** The loss that makes the current `stop()` reject, unless the peer is restarted first. */
-  #loss: Pick<Report, 'code' | 'cause' | 'remedy'> | undefined
+  #loss: Loss | undefined
   /**
    * The number of packets that were emitted too late during shutdown, after the final flush. The servers on other peers
    * haven't received them.
@@ -127,6 +127,7 @@ export class AdapterHub implements PeerObserver {
     this.disconnectListeners = new DisconnectListeners(port.clock)
     port.observe(this)
     port.shutdown.add({
+      pause: () => this.#beginShutdown(),
       stopAcceptingWork: () => this.#beginShutdown(),
       isBusy: () => this.disconnectListeners.isBusy,
       flush: (limitMs) => this.#flushForShutdown(limitMs),
@@ -147,7 +148,7 @@ export class AdapterHub implements PeerObserver {
 
   /** Whether the peer has started to shut down, and hasn't restarted. */
   get isStoppingOrStopped(): boolean {
-    return this.#isStopping || this.#isStopped || this.#port.shutdown.isStoppingLayers
+    return this.#port.shutdown.isStopping || this.#isStopped
   }
 
   /** When the peer last started, according to its clock, or -Infinity if this hub hasn't seen it start. */

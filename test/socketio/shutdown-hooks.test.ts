@@ -141,7 +141,7 @@ t.test("a restart that interrupts the wait for acknowledgments doesn't reject st
   let received = 0
   others[0].on('price', () => received++)
   io.serverSideEmit('price')
-  await captureWarnings(() => Promise.all([peer.stop(), peer.start(), sim.run(2_000)]))
+  await captureWarnings(() => Promise.all([peer.stop(), peer.start().ready(), sim.run(2_000)]))
   t.equal(received, 1)
 })
 
