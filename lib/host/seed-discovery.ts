@@ -30,6 +30,9 @@ export class SeedDiscovery {
   /** Resolves the seeds' hostnames. Undefined while the peer isn't running. */
   #lookups: SeedLookups | undefined
   #poller: SeedFunctionPoller | undefined
+  /** Whether a seed's hostname has ever resolved to this peer. DNS can drop a peer that is shutting down. */
+  #wasResolvedToSelf = false
+  #hasFunctionResult = false
 
   constructor(deps: SeedDiscoveryDeps) {
     this.#deps = deps
@@ -82,6 +85,8 @@ export class SeedDiscovery {
       gossip.seeds.isLookingUp = busy.names || busy.function
     }
     const onAddresses = (seed: string, addresses: readonly string[]): void => {
+      this.#wasResolvedToSelf ||= addresses.includes(name)
+      this.#hasFunctionResult ||= seed === seedFunctionName
       gossip.seeds.list(seed, addresses, clock.now())
       this.#deps.kick()
     }
@@ -156,6 +161,20 @@ export class SeedDiscovery {
   /** Whether any seed has ever used a hostname other than `localhost`. */
   get hasHostName(): boolean {
     return this.#seeds.hasHostName
+  }
+
+  /**
+   * Whether the seeds imply a cluster that the peer called `name` should have met. A peer that is among its own seeds
+   * may be the first member, so they imply nothing once it `hasSearched` for the others.
+   */
+  impliesCluster(name: string, hasSearched: boolean): boolean {
+    if (this.hasFunction && !this.#hasFunctionResult) return true
+    const addresses = [...this.#seeds.all(), ...(this.#poller?.addresses ?? [])].flatMap((seed) => {
+      const resolved = this.#lookups?.addressesOf(seed) ?? []
+      return resolved.length > 0 ? resolved : [seed]
+    })
+    const isSeed = this.#wasResolvedToSelf || this.includes(name) || addresses.some((seed) => this.isOwn(seed, name))
+    return this.includesOtherPeer(name, addresses) && !(isSeed && hasSearched)
   }
 
   /** Whether any seed points to the peer called `name`. */

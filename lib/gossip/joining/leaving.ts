@@ -201,7 +201,7 @@ export class LeaveProtocol {
     const { memberList } = this.#deps
     if (memberList.getByName(member.name) !== member) return true
     if (this.#hasWholeLog(member) && !this.#deps.tables.mayBeMissing(member, 'anything')) return true
-    return member.state === 'left' || (member.state === 'dead' && member.liveness.wasConnectionRefused)
+    return !member.mayBeRunning
   }
 
   /** Sends the requests that are due, and returns when to send the next ones. */
