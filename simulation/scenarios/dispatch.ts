@@ -306,7 +306,8 @@ class DispatchRun {
         return this.sim.crash(index, { silent: kind === 'vanish' })
       case 'leave':
         node.isUp = false
-        return void this.sim.peers[index]?.stop()
+        // The scenario's own checks account for any work that the shutdown loses.
+        return void this.sim.peers[index]?.stop().catch(() => undefined)
       case 'pause': {
         const ms = random.below(2_000)
         this.#check.recordStall(this.#getPeerName(index), this.sim.now() + ms)

@@ -183,13 +183,15 @@ export class SearchProgram {
     this.#commandsByHandler.clear()
     this.#env.report({ is: 'stopping', view: this.#readView() })
     if (drains) await this.#calls?.stop()
-    await this.#peer
+    const error = await this.#peer
       .stop({ timeoutMS: stopTimeoutMs * timingPresets[this.#setup.world.pace].slowness })
-      .catch((error: unknown) => {
-        if (codeOf(error) !== 'ERR_TIMEOUT') throw error
-        this.#env.report({ is: 'unconfirmed', message: String(error) })
+      .catch((thrown: unknown) => {
+        if (codeOf(thrown) !== 'ERR_TIMEOUT' && codeOf(thrown) !== 'ERR_PEER_LOST') throw thrown
+        return thrown as Error
       })
+    // The model checks that a fault justifies either report.
     if (await takeLostWritesWarning(this.#peer.name)) this.#env.report({ is: 'unshared' })
+    else if (error !== undefined) this.#env.report({ is: 'unconfirmed', message: String(error) })
     this.#env.report({ is: 'stopped', view: this.#readView() })
   }
 

@@ -10,7 +10,7 @@ import { deferred } from '../../../lib/common/async/wait.js'
 import { Actor, Agent } from '../../../lib/nanite/index.js'
 import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { isWindows } from '../../fixtures/platform.js'
-import { Script } from '../../fixtures/script.js'
+import { entryPointUrl, freePorts, Script, scriptFile } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
 import { ask, served } from '../../http/fixtures/ask.js'
 import { telepathine } from '../fixtures/run.js'
@@ -215,4 +215,22 @@ t.test('the mapper command exits on SIGTERM if an agent never responds to its re
   script.child.stdin?.end(`Nanite.request('/mute/wait', '', { timeout: 3600000 }, p)\n`)
   await called.promise
   t.equal(await terminate(script), 1)
+})
+
+t.test('a command whose shutdown loses a write prints that once, cleans up, and exits with 1', async (t) => {
+  const common = new URL('../../../lib/cli/common/', import.meta.url).href
+  const file = await scriptFile(
+    t,
+    `import { Telepathine } from '${entryPointUrl('telepathine')}'
+    import { logger, suppressDuplicateLossWarnings } from '${common}output.ts'
+    import { exit, stopPeer } from '${common}shutdown.ts'
+    const peer = await new Telepathine(0, [':${await freePorts(1)}'], { logger }).start().ready()
+    suppressDuplicateLossWarnings()
+    peer.map('m').set('key', 1)
+    await stopPeer(peer, { grace: 1_000 }, AbortSignal.abort())
+    console.log('cleaned up')
+    await exit()`,
+  )
+  const script = new Script(t, file)
+  t.strictSame([await script.ended, script.lines, script.stderr.match(/has stopped/g)?.length], [1, ['cleaned up'], 1])
 })

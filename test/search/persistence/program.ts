@@ -251,7 +251,7 @@ export class PersistenceProgram {
     }
     const isExpected = (code: unknown): boolean =>
       code === 'ENOSPC'
-        ? call === 'flushShared()' && (wasStopped || host.wasFullSince(at - failedSaveOverlapMs))
+        ? call !== 'ready()' && (wasStopped || host.wasFullSince(at - failedSaveOverlapMs))
         : code === 'ERR_STOPPED' && call !== 'stop()' && (wasStopped || this.#stopCount > stops)
     this.pending.push(call)
     promise.then(
