@@ -273,3 +273,32 @@ t.test('process.exit() warns about a write that reached no peer, if the peer has
   for (const { stderr } of [said, written]) t.match(stderr, /ERR_STOPPED.*last writes of .* reached no peer; check/)
   t.strictSame([read.stderr, alone.stderr], ['', ''])
 })
+
+t.test('process.exit() turns exit code 0 into 1 only if a map or counter write is lost', async (t) => {
+  const down = `['127.0.0.1:${await freePorts(1)}']`
+  const up = `['${(await servers(t, 1, {}))[0]!.name}']`
+  const saved = `[], { persistShared: ${JSON.stringify(t.testdir())} }`
+  const cases: [seeds: string, code: string, exitCode: number][] = [
+    [down, `await peer.ready(); peer.map('m').set('k', 1)`, 1],
+    [down, `await peer.joined(); peer.counter('c').add()`, 1],
+    [down, `await peer.ready(); peer.map('m').set('k', 1); process.exitCode = 3`, 3],
+    [down, `await peer.ready(); peer.set('k', 1); peer.map('m').setDefault('k', 1)`, 0],
+    [down, `await peer.ready(); peer.map('m').set('k', 1); await peer.stop().catch(() => {})`, 0],
+    [up, `peer.map('m').set('k', 1)`, 1],
+    [up, `await peer.joined(); peer.map('m').set('k', 1)`, 0],
+    ['[]', `await peer.ready(); peer.map('m').set('k', 1)`, 0],
+    [saved, `peer.map('m').set('k', 1)`, 1],
+    [saved, `peer.map('m').setDefault('k', 1)`, 0],
+    [saved, `await peer.ready(); peer.map('m').set('k', 1)`, 0],
+  ]
+  for (const [seeds, code, exitCode] of cases) {
+    const file = await scriptFile(
+      t,
+      `import { Telepathine } from '${entryPointUrl('telepathine')}'
+      const peer = new Telepathine(0, ${seeds}).start()
+      ${code}
+      process.exit()`,
+    )
+    t.equal(await new Script(t, file).ended, exitCode, `${seeds}: ${code}`)
+  }
+})
