@@ -3,6 +3,7 @@ import t from 'tap'
 import { defaultConfig } from '../../lib/gossip/config.js'
 import type { Effects } from '../../lib/gossip/effects.js'
 import type { Gossip } from '../../lib/gossip/gossip.js'
+import { TableCopies } from '../../lib/gossip/tables/copies.js'
 import { Host } from '../../lib/host/host.js'
 import type { Transport, TransportHandlers } from '../../lib/net/transport.js'
 import { World } from '../fixtures/world.js'
@@ -26,11 +27,13 @@ function scripted(snapshot?: string) {
       config: defaultConfig,
       name: '127.0.0.1:9000',
       unconfirmed: [],
+      mayHaveOtherMembers: true,
       incarnation: 0,
       peer: () => undefined,
       awaitsFirstCopy: () => machine.awaitsFirstCopy,
       peers: () => ['127.0.0.1:9009'],
     },
+    tableCopies: new TableCopies(),
     seeds: { add: (address: string) => log.push(`join ${address}`) > 0 },
     connections: {
       linkUp: (peer: string) => log.push(`linkUp ${peer}`),

@@ -1,6 +1,11 @@
 import { dropOldest } from '../../common/pure/bounded.js'
 import type { Member } from '../membership/member.js'
-import type { MemberList } from '../membership/member-list.js'
+
+/**
+ * What becomes of a peer's maps and counters when it goes away: other peers have its writes (`replicated`), the rest of
+ * the cluster may be missing some (`unreplicated`), or it is the cluster's last member (`last`).
+ */
+export type TableFate = 'replicated' | 'unreplicated' | 'last'
 
 /** Only this many of the members that confirmed a write are remembered, because one of them is enough. */
 const maxHolders = 16
@@ -33,7 +38,7 @@ export class TableCopies {
    * Whether no member that may still be running has confirmed the latest write. The receipt of a member that has left
    * doesn't count, because a leaving member acknowledges the log without storing its table records.
    */
-  isUnconfirmed(memberList: MemberList | undefined): boolean {
+  isUnconfirmed(memberList: { getByName(name: string): Member | undefined } | undefined): boolean {
     const isCurrent = (member: Member): boolean => (memberList?.getByName(member.name) ?? member) === member
     return this.#isCopyNeeded && ![...this.#holders].some((member) => member.mayBeRunning && isCurrent(member))
   }

@@ -3,7 +3,7 @@ import { errorCodeOf, errorReason } from '../../common/thrown.js'
 import type { ErrorCode } from '../../common/errors.js'
 import { redact } from '../../common/secrets.js'
 import type { Report, Reporter } from '../../common/warnings.js'
-import type { TableFate } from '../../host/host.js'
+import type { TableFate } from '../../gossip/tables/copies.js'
 
 const lostWritesReport = { code: 'ERR_STOPPED', subject: 'stop', lossKind: 'writes' } as const
 

@@ -131,7 +131,7 @@ t.test('a peer starts on a full disk, shows it in its metrics, and reports the l
   peer.counter('c').add(10)
   await t.rejects(peer.flushShared(), { code: 'ENOSPC', message: /cannot save shared data in .*free up disk space/ })
   t.match(await (await fetch(`http://${peer.name}/metrics`)).text(), /^telepathine_problems\{.*kind="disk".*\} 1$/m)
-  await peer.stop()
+  await t.rejects(peer.stop(), { code: 'ENOSPC', message: /without saving its maps and counters: no space left/ })
   await t.rejects(peer.flushShared(), { code: 'ENOSPC' })
   t.match(disks.warnings.at(-1), /stopped without saving .*lost writes: 1/)
   create.restore()

@@ -1,4 +1,5 @@
 import t from 'tap'
+import { errorCodeOf } from '../../../lib/common/thrown.js'
 import type { Telepathine } from '../../../lib/index.js'
 import { getPeerPort } from '../../../lib/peer/port.js'
 import { pubsub } from '../../../lib/pubsub/pubsub.js'
@@ -17,11 +18,15 @@ const advice = 'await peer.ready() before stop()'
 
 /**
  * Stops the peer and returns the advice (the text after the semicolon) from each resulting warning, including delayed
- * warnings.
+ * warnings. If `stop()` rejects, the error's code comes last.
  */
 async function remediesOfStop(world: World, peer: Telepathine): Promise<unknown[]> {
-  const warnings = await captureWarnings(() => world.settle(peer.stop()).then(() => world.run(6_000)))
-  return warnings.map((warning) => warning.split('; ')[1])
+  const codes: unknown[] = []
+  const warnings = await captureWarnings(async () => {
+    await world.settle(peer.stop()).catch((error: unknown) => codes.push(errorCodeOf(error)))
+    await world.run(6_000)
+  })
+  return [...warnings.map((warning) => warning.split('; ')[1]), ...codes]
 }
 
 for (const [kind, write] of Object.entries(writes)) {
@@ -37,11 +42,12 @@ for (const [kind, write] of Object.entries(writes)) {
         server.counter('counter').on('change', () => arrivals++)
       }
       const names = [servers[0]!.name]
+      const early = /map|counter/.test(kind) ? [advice, 'ERR_PEER_LOST'] : [advice]
       for (const isReady of [false, true]) {
         const peer = world.peer(0, seeds === 'list' ? names : () => names).start()
         if (isReady) await world.settle(peer.ready())
         write(peer)
-        t.strictSame([await remediesOfStop(world, peer), arrivals], isReady ? [[], 2] : [[advice], 0])
+        t.strictSame([await remediesOfStop(world, peer), arrivals], isReady ? [[], 2] : [early, 0])
       }
       await world.stop()
     })
@@ -55,7 +61,7 @@ t.test('stop() before ready() warns once about all unsent writes, and the next s
   other.hear('event', () => heard++)
   await world.settle(peer.stop())
   writeAll(peer.start())
-  t.strictSame(await remediesOfStop(world, peer), [advice])
+  t.strictSame(await remediesOfStop(world, peer), [advice, 'ERR_PEER_LOST'])
   peer.start()
   await world.until(() => heard === 2 && other.map('map').has('key'))
   await world.stop()
