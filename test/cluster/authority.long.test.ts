@@ -98,6 +98,8 @@ for (const fate of ['has left', 'is partitioned', 'still reaches the seed'] as c
     await until(() => newcomer.isComplete)
     t.equal(newcomer.map('m').get('shared'), 1)
     t.strictSame([newcomer.livePeers(), newcomer.getRemote(excluded.name, 'fresh')], [[seed.name], undefined])
+    // The partition can come before the receipt for the write, which the excluded peer then has to assume is lost.
+    if (fate === 'is partitioned') await excluded.stop().catch((error) => t.has(error, { code: 'ERR_PEER_LOST' }))
     if (fate !== 'still reaches the seed') return
     newcomer.rekey(switched)
     await t.resolves(allConverse(seed, excluded, newcomer), 'the log arrives once its authority is trusted')

@@ -27,7 +27,6 @@ function scripted(snapshot?: string) {
       config: defaultConfig,
       name: '127.0.0.1:9000',
       unconfirmed: [],
-      mayHaveOtherMembers: true,
       incarnation: 0,
       peer: () => undefined,
       awaitsFirstCopy: () => machine.awaitsFirstCopy,
@@ -240,14 +239,14 @@ t.test('stop() sends the last changes, leaves the cluster and closes the transpo
   taken()
   host.kick()
   effects.sends.push({ to: 'a:1', via: 'stream', parts })
-  await host.stop()
+  await host.stop(0, '127.0.0.1:9000', () => undefined)
   t.strictSame(taken(), ['beginLeave', 'tick 0', 'frame a:1', 'backlog a:1 5', 'leave', 'close'])
   network.handlers?.frame(Uint8Array.of(1), 'a:1')
   network.handlers?.linkUp('a:1')
   t.equal(host.send('a:1', parts), 0)
   host.kick()
   await world.run(1_000)
-  await host.stop()
+  await host.stop(0, '127.0.0.1:9000', () => undefined)
   t.strictSame(taken(), [])
 })
 
@@ -287,7 +286,7 @@ t.test('incarnation numbers increase across restarts, even if the clock is set b
             ?.split(' ')[2],
         ),
       )
-      await host.stop()
+      await host.stop(0, '127.0.0.1:9000', () => undefined)
     }
   }
   t.strictSame(incarnations, [1_000, 1_001, 1_002, 1_003, 1_004, 1_005])
@@ -299,7 +298,7 @@ t.test('startup fails on a snapshot file from a later release, and leaves the fi
   const { host, never, taken } = scripted(file)
   for (const _ of [1, 2]) {
     await t.rejects(host.start(9000, never), { code: 'ERR_OPTION', message: /got 2: use telepathine 1\.4\.0/ })
-    await host.stop()
+    await host.stop(0, '127.0.0.1:9000', () => undefined)
   }
   t.strictSame(taken(), [])
   t.equal(readFileSync(file, 'utf8'), text)

@@ -45,7 +45,7 @@ for (const [what, ending] of Object.entries(endings)) {
 
 t.test('exiting before ready() resolves logs a warning about unsaved writes', async (t) => {
   const script = await spawn(t, new Disks(t), `create().start().counter('c').add(); process.exit()`)
-  t.equal(await script.ended, 0)
+  t.equal(await script.ended, 1)
   t.match(script.stderr, /could save its latest maps and counters; await peer\.ready\(\)/)
 })
 
@@ -84,7 +84,7 @@ for (const fits of [true, false]) {
       if (${fits}) peer.map('large').clear()
       process.exit()`
     const script = await spawn(t, disks, code, ['sh', '-c', 'ulimit -f 2000; exec "$@"', 'sh'])
-    t.strictSame([await script.ended, script.lines], [0, ['EFBIG']])
+    t.strictSame([await script.ended, script.lines], [fits ? 0 : 1, ['EFBIG']])
     if (fits) t.strictSame([await disks.read(), disks.warnings, script.stderr], [{ during: 1 }, [], ''])
     else t.match(script.stderr, /could save its latest maps and counters: EFBIG/)
   })
