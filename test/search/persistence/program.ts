@@ -249,6 +249,8 @@ export class PersistenceProgram {
       // The simulator resolves a pending `stop()` call when it kills the process, so ignore results after that.
       return this.#state !== 'dead'
     }
+    // A partition can keep a peer that has no disk from handing off its writes.
+    const isLoss = (code: unknown): boolean => code === 'ERR_PEER_LOST' && call === 'stop()' && !this.#setup.persists
     const isExpected = (code: unknown): boolean =>
       code === 'ENOSPC'
         ? call !== 'ready()' && (wasStopped || host.wasFullSince(at - failedSaveOverlapMs))
@@ -260,7 +262,10 @@ export class PersistenceProgram {
         log(`${label}: ${call} resolves`)
         resolved()
       },
-      (error: unknown) => settled() && this.#checkError(call, error, isExpected(errorCodeOf(error))),
+      (error: unknown) => {
+        const code = errorCodeOf(error)
+        if (settled()) this.#checkError(call, error, isExpected(code) || isLoss(code))
+      },
     )
   }
 
