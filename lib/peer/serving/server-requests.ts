@@ -58,11 +58,11 @@ export class ServerRequests {
     return count
   }
 
-  /** Whether any of the requests in {@link count} is still waiting for its response to start. */
+  /** Whether any of the requests in {@link count} is waiting for its response to start, apart from Socket.IO's polls. */
   get hasUnanswered(): boolean {
     const responses = [...this.#responses.values()].flatMap((each) => [...each])
     return (
-      responses.some((each) => !each.headersSent && !this.#peerResponses.has(each)) ||
+      responses.some((each) => !each.headersSent && !this.#peerResponses.has(each) && !isSocketIOPoll(each.req)) ||
       [...this.#streams].some((each) => !(each as ServerHttp2Stream).headersSent)
     )
   }
@@ -181,4 +181,8 @@ function isEventSourceRequest(method: string | undefined, { accept }: IncomingHt
 /** Prevents the client from sending another request on the connection. */
 function disableKeepAlive(response: ServerResponse | undefined): void {
   if (response?.headersSent === false) response.shouldKeepAlive = false
+}
+
+function isSocketIOPoll({ method, url = '' }: IncomingMessage): boolean {
+  return method === 'GET' && /[?&]EIO=\d&transport=polling\b/.test(url)
 }
