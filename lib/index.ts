@@ -5,7 +5,16 @@
  */
 import { registerHTTP } from './peer/serving/http.js'
 import type { RejectionCode } from './common/pure/rejection-code.js'
-import type { FailedJob, Heard, Known, PeerInfo, Rejection, SayOptions, StopOptions } from './peer/types.js'
+import type {
+  FailedJob,
+  Heard,
+  Known,
+  PeerInfo,
+  Rejection,
+  SayOptions,
+  SignalOptions,
+  StopOptions,
+} from './peer/types.js'
 import type { HearHandler, KnowHandler, TelepathineEvents } from './telepathine.js'
 
 export { Telepathine, Telepathine as default } from './telepathine.js'
@@ -64,6 +73,7 @@ export type {
   Rejection,
   RejectionCode,
   SayOptions,
+  SignalOptions,
   StopOptions,
   TelepathineEvents,
 }

@@ -75,6 +75,21 @@ export interface StopOptions {
   readonly timeoutMS?: number | undefined
 }
 
+/** The settings of the `stopOnSignals` option. The durations are passed to {@link Telepathine.stop}. */
+export interface SignalOptions {
+  /** See {@link StopOptions.drainMS}. Default: 0. */
+  readonly drainMS?: number | undefined
+  /** See {@link StopOptions.grace}. Default: 5,000. */
+  readonly grace?: number | undefined
+  /** See {@link StopOptions.timeoutMS}. */
+  readonly timeoutMS?: number | undefined
+  /**
+   * Closes your own resources, such as a web framework or a database pool. It is awaited after the peer has stopped,
+   * even if `stop()` rejected, and before the queues are closed.
+   */
+  readonly afterStop?: (() => unknown) | undefined
+}
+
 /** Describes a failed job attempt, or a job that has become a dead letter. */
 export interface FailedJob {
   /** The job name passed to `enqueue`. */

@@ -112,6 +112,9 @@ const parameters: Readonly<Record<string, Parameter>> = {
   ),
   'StopOptions.drainMS': timed('ms', ({ peer }, drainMS) => ends(peer.stop({ drainMS, grace: 0 }))),
   'StopOptions.grace': timed('ms', ({ peer }, grace) => ends(peer.stop({ grace }))),
+  ...each('SignalOptions', ['drainMS', 'grace', 'timeoutMS'], 'ms', (_, stopOnSignals) => {
+    return new Telepathine(0, [], { stopOnSignals }).stop()
+  }),
   ...each('StopOptions', ['timeoutMS'], 'ms', (_, options) => new Telepathine(0).stop(options)),
 
   'CallOptions.timeout': timed('ms', ({ work }, timeout) => ends(work.request('hang', 1, { timeout }))),
