@@ -53,7 +53,7 @@ const server = createServer(async (request, response) => {
     else response.writeHead(503).end('try again later\n')
   }
 })
-const peer = new Telepathine(Number(port), seeds, { cluster: 'cache', server })
+const peer = new Telepathine(Number(port), seeds, { cluster: 'cache', server, stopOnSignals: true })
 const work = new Dispatcher(peer)
 const prices = createCache(work, 'prices', async (product) => {
   console.log(`computes the price of ${product}`)
@@ -62,9 +62,3 @@ const prices = createCache(work, 'prices', async (product) => {
 })
 await peer.start().joined()
 console.log(`${peer.name} is up`)
-
-async function stop() {
-  await peer.stop({ grace: 5_000 })
-  process.exit()
-}
-for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, stop)

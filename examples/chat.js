@@ -13,7 +13,7 @@ const [name = 'somebody', seed = ':9000'] = process.argv.slice(2)
 const address = process.env.ADDRESS ?? '127.0.0.1'
 const network = process.env.NETWORK_KEY // Required if ADDRESS isn't loopback.
 
-const options = { address, network, cluster: 'chat', metadata: { name } }
+const options = { address, network, cluster: 'chat', metadata: { name }, stopOnSignals: true }
 const join = (port, seeds) => new Telepathine(port, seeds, options).start().ready()
 const peer = await join(Number(seed.split(':').pop()), [seed]).catch(() => join(0, [seed]))
 const names = new Map()
@@ -38,4 +38,3 @@ input.on('line', (line) => {
   }
 })
 input.on('close', () => peer.stop())
-process.once('SIGINT', () => input.close())

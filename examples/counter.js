@@ -17,7 +17,8 @@ import { Telepathine } from 'telepathine'
 const [port = '9000', ...seeds] = process.argv.slice(2)
 const address = process.env.ADDRESS ?? '127.0.0.1'
 const network = process.env.NETWORK_KEY // Required if ADDRESS isn't loopback.
-const peer = await new Telepathine(Number(port), seeds, { address, network, cluster: 'counter' }).start().ready()
+const options = { address, network, cluster: 'counter', stopOnSignals: true }
+const peer = await new Telepathine(Number(port), seeds, options).start().ready()
 
 const file = `counter-${peer.port}.json`
 let own = existsSync(file) ? JSON.parse(readFileSync(file, 'utf8')) : 0
@@ -71,10 +72,3 @@ const server = createServer((request, response) => {
 server.listen(0, '127.0.0.1', () => {
   console.log(`${peer.name}: the page is at http://127.0.0.1:${server.address().port}/`)
 })
-
-for (const signal of ['SIGINT', 'SIGTERM']) {
-  process.once(signal, async () => {
-    await peer.stop()
-    process.exit()
-  })
-}

@@ -28,7 +28,8 @@ if (!(everyMs > 0 && patienceMs > 0)) throw new RangeError('EVERY_SECONDS and PA
 /** How long the peers remember that a job is done. Later than that, a peer does not run it. */
 const memoryMs = 10 * Math.max(everyMs, patienceMs)
 
-const peer = await new Telepathine(Number(port), seeds, { address, network, cluster: 'cron' }).start().ready()
+const options = { address, network, cluster: 'cron', stopOnSignals: true }
+const peer = await new Telepathine(Number(port), seeds, options).start().ready()
 console.log(`${peer.name} is up`)
 peer.on('peer:start', (name) => console.log(`${name} takes part`))
 peer.on('peer:stop', (name) => console.log(`${name} is gone`))
@@ -79,10 +80,3 @@ function next() {
 // before it has joined, a peer ranks only itself
 await peer.joined()
 next()
-
-for (const signal of ['SIGINT', 'SIGTERM']) {
-  process.once(signal, async () => {
-    await peer.stop()
-    process.exit()
-  })
-}

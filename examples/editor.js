@@ -126,11 +126,15 @@ async function stop() {
   for (const document of documents.values()) document.getConnections().forEach(disconnect)
   await server.destroy() // Waits until every document has been saved.
   await lastPublish
-  await peer.stop({ grace: 5_000 })
-  isQueueClosed = true // Ends the retries of documents that are still loading.
-  await queue.close()
+  try {
+    await peer.stop({ grace: 5_000 })
+  } finally {
+    isQueueClosed = true // Ends the retries of documents that are still loading.
+    await queue.close()
+  }
 }
 
 await peer.start().joined()
+// The documents must be saved before the peer stops, so this server doesn't use stopOnSignals.
 for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, stop)
 console.log(`${peer.name} is up`)

@@ -48,7 +48,7 @@ const server = createServer((request, response) => {
   }
 })
 
-const peer = new Telepathine(Number(port), seeds, { cluster: 'online', server })
+const peer = new Telepathine(Number(port), seeds, { cluster: 'online', server, stopOnSignals: { grace: 2_000 } })
 const online = peer.presence('visitors')
 for (const event of ['join', 'leave']) online.on(event, (name) => changed.add(name))
 await peer.start().ready()
@@ -74,6 +74,3 @@ function send(receivers, names) {
     else page.write(message)
   }
 }
-
-const stop = () => peer.stop({ grace: 2_000 }).then(() => process.exit())
-for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, stop)

@@ -69,11 +69,8 @@ function follow(topic, { socket }, response) {
   response.writeHead(200, { 'content-type': 'text/event-stream' }).flushHeaders()
 }
 
-const peer = new Telepathine(Number(port), seeds, { cluster: 'topics', server })
+const peer = new Telepathine(Number(port), seeds, { cluster: 'topics', server, stopOnSignals: { grace: 2_000 } })
 const topics = createTopics(new Dispatcher(peer))
 const joined = peer.start().joined()
 await joined
 console.log(`${peer.name} is up`)
-
-const stop = () => peer.stop({ grace: 2_000 }).then(() => process.exit())
-for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, stop)

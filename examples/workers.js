@@ -31,7 +31,7 @@ function startWorkers() {
 }
 
 async function serve() {
-  const join = (port) => new Telepathine(port, [`:${PORT}`], { cluster: 'workers' }).start().ready()
+  const join = (port) => new Telepathine(port, [`:${PORT}`], { cluster: 'workers', stopOnSignals: true }).start().ready()
   const peer = await join(Number(PORT)).catch(() => join(0))
   await peer.joined()
   const visits = peer.counter('visits')
@@ -42,12 +42,6 @@ async function serve() {
   })
   server.listen(Number(WEB_PORT), '127.0.0.1', () => console.log(`process ${process.pid} is up`))
 
-  for (const event of ['SIGINT', 'SIGTERM', 'disconnect']) {
-    process.on(event, async () => {
-      // a stopped peer cannot count
-      server.close().closeAllConnections()
-      await peer.stop()
-      process.exit()
-    })
-  }
+  // A stopped peer can't count visits, so close the server first. These listeners run before the peer stops.
+  for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => server.close().closeAllConnections())
 }

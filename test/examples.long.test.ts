@@ -497,6 +497,8 @@ t.test("the Nest example's services exchange messages, streams and events", asyn
   const [first, second] = await startTwo(t, 'nest/service.js', packages)
   t.match(second.output, /^6\n\[ 1, 2, 3 \]\n/)
   t.ok(await first.says((text) => text.includes('has joined')), first.output)
+  second.child.kill('SIGTERM')
+  t.equal(await second.ended, 0, second.output)
 })
 
 t.test('on SIGTERM, the Nest jobs example finishes its jobs before closing its services and its queue', async (t) => {

@@ -23,8 +23,7 @@ class JobsModule {
 
   /** Nest calls this after its web server has closed, so the last requests can still enqueue. */
   async onApplicationShutdown() {
-    await this.peer.stop({ grace: 5_000 })
-    await this.queue.close()
+    await this.peer.stop({ grace: 5_000 }).finally(() => this.queue.close())
     console.log('the queue is closed')
   }
 }

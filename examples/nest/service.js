@@ -37,9 +37,11 @@ decorate(EventPattern('joined'), 'joined')
 Module({ controllers: [Numbers] })(App)
 
 const [port = '9000', ...seeds] = process.argv.slice(2)
-const peer = await new Telepathine(Number(port), seeds, { cluster: 'nest' }).start().ready()
+const stopOnSignals = { grace: 20_000, afterStop: async () => (await created).close() }
+const peer = new Telepathine(Number(port), seeds, { cluster: 'nest', stopOnSignals })
 const work = new Dispatcher(peer)
-await peer.joined()
+const created = NestFactory.createMicroservice(App, { strategy: new TelepathineServer(peer, work), logger: false })
+await peer.start().joined()
 
 const client = new TelepathineClient(peer, work)
 if (seeds.length > 0) {
@@ -47,14 +49,6 @@ if (seeds.length > 0) {
   console.log(await lastValueFrom(client.send('count', 3).pipe(toArray())))
   await lastValueFrom(client.emit('joined', peer.name), { defaultValue: undefined })
 }
-const strategy = new TelepathineServer(peer, work)
-const service = await NestFactory.createMicroservice(App, { strategy, logger: false })
+const service = await created
 await service.listen()
 console.log(`${peer.name} is up`)
-
-async function stop() {
-  await service.close()
-  await peer.stop({ grace: 20_000 })
-  process.exit()
-}
-for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, stop)

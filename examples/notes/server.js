@@ -23,7 +23,8 @@ const { DATABASE_URL } = process.env
 const queue = await openQueue(DATABASE_URL || 'file:./notes-queue', { name: 'notes' })
 const app = express()
 const server = createServer(app)
-const peer = new Telepathine(Number(port), DATABASE_URL ? () => queue.peers() : seeds, { cluster: 'notes', server })
+const options = { cluster: 'notes', server, stopOnSignals: true }
+const peer = new Telepathine(Number(port), DATABASE_URL ? () => queue.peers() : seeds, options)
 const io = new Server(server, { adapter: createAdapter(peer) })
 const work = new Dispatcher(peer, { queue })
 const notes = queue.store('notes')
@@ -73,11 +74,5 @@ async function publish({ name, text }) {
 }
 work.serve('publish', publish, { durable: true })
 
-for (const signal of ['SIGINT', 'SIGTERM']) {
-  process.once(signal, async () => {
-    await peer.stop({ grace: 5_000 })
-    await queue.close()
-  })
-}
 await peer.start().ready()
 console.log(`http://${peer.name}/ is up`)

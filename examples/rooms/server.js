@@ -28,7 +28,7 @@ const server = createServer((request, response) => {
 })
 const io = new Server(server)
 const queue = await openQueue('file:./rooms-queue')
-const peer = new Telepathine(Number(port), seeds, { cluster: 'rooms', server })
+const peer = new Telepathine(Number(port), seeds, { cluster: 'rooms', server, stopOnSignals: true })
 const work = new Dispatcher(peer, { queue })
 const rooms = new Entities(work, Room)
 
@@ -69,16 +69,9 @@ io.on('connection', async (socket) => {
   }
 })
 
-const started = peer.start().ready()
-let stopped
-async function stop() {
-  await started
-  await peer.stop({ grace: 5_000 }) // hands the clients and the rooms over
-  await queue.close()
-  process.exit()
-}
-// `disconnect`: start.js has ended
-for (const event of ['SIGINT', 'SIGTERM', 'disconnect']) process.on(event, () => (stopped ??= stop()))
-await started
-if (process.connected === false) stopped ??= stop()
+await peer.start().ready()
+// If start.js exits, hand off the clients and rooms as on a signal.
+const stop = () => process.emit('SIGTERM')
+process.once('disconnect', stop)
+if (process.connected === false) stop()
 else console.log(`http://${peer.name}/ is process ${process.pid}`)

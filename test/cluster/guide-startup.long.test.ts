@@ -19,7 +19,7 @@ const earlySignal = "queueMicrotask(() => process.kill(process.pid, 'SIGTERM'))\
 /** The programs from the guides that are meant to be deployed in containers. */
 const programs = ['durable', 'machines', 'persistence', 'postgres', 'service', 'stopping'].flatMap((page) =>
   readPage(`docs/${page}.md`)
-    .blocks.filter(({ code }) => /^\/\/ \w+\.m?js\n/.test(code) && code.includes("'SIGTERM'"))
+    .blocks.filter(({ code }) => /^\/\/ \w+\.m?js\n/.test(code) && code.includes('stopOnSignals'))
     .map(({ code, line }) => ({ name: `docs/${page}.md:${line}`, code })),
 )
 
