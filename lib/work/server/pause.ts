@@ -51,7 +51,12 @@ export class ServicePause {
           ({ calls, isInternal }) =>
             !isInternal && calls.values().some((call) => !call.isStream && this.isAwaited(call)),
         ),
-      flush: () => (this.#waitingCallers.size > 0 ? router.flushResponses(this.#waitingCallers) : undefined),
+      flush: () => {
+        if (this.#startedAt === undefined) return undefined
+        const requeued = router.durable?.consumers.requeueUnfinished()
+        const flushed = this.#waitingCallers.size > 0 ? router.flushResponses(this.#waitingCallers) : undefined
+        return requeued === undefined ? flushed : Promise.all([requeued, flushed])
+      },
     }
   }
 

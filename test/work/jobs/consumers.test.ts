@@ -52,6 +52,23 @@ t.test('a worker crash does not use up an attempt of a job that is waiting for a
   t.strictSame(await crew.value(Promise.all(tokens.map((token) => work.outcome(token)))), [1, 1])
 })
 
+for (const state of ['running', 'prefetched']) {
+  t.test(`a plain stop requeues a ${state} job before it resolves`, async (t) => {
+    const { crew, sim, queue } = await queuedCrew(2)
+    const [work, worker] = [crew.work(0), crew.work(1)]
+    worker.serve('long', forEver, { durable: true, concurrency: 1 })
+    if (state === 'prefetched') worker.request('long', '', { timeout: 20 }).catch(() => undefined)
+    const token = await work.enqueue('long', '', { attempts: 1 })
+    await sim.run(30)
+    queue.setFaults({ latencyMs: [400, 400] })
+    await captureWarnings(() => sim.peers[1]!.stop())
+    queue.setFaults({})
+    t.match(await crew.value(work.queues()), [{ name: 'long', waiting: 1, running: 0 }])
+    work.serve('long', (_, { attempt }) => attempt, { durable: true })
+    t.equal(await crew.value(work.outcome(token)), 1)
+  })
+}
+
 for (const callMs of [10, 150]) {
   t.test(`rate-limited jobs run at the full rate while direct calls of ${callMs} ms fill all slots`, async (t) => {
     const { crew, sim } = await queuedCrew(1)
