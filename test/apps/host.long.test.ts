@@ -8,7 +8,7 @@ import { rankPeers } from '../../lib/apps/rollout/app-state.js'
 import { subscribe } from '../../lib/diagnostics.js'
 import type { Telepathine } from '../../lib/index.js'
 import { Dispatcher } from '../../lib/work/index.js'
-import { ask } from '../http/fixtures/ask.js'
+import { ask, served } from '../http/fixtures/ask.js'
 import { isAlive } from '../cli/fixtures/demo.js'
 import { archiveOf, type Entry, tarOf, tempFolder } from './fixtures/archive.js'
 import { until } from '../fixtures/until.js'
@@ -315,6 +315,28 @@ t.test('a host that is shutting down rejects new tasks and waits for running one
   t.equal(status, 200)
   await stopped
   t.notOk(isAlive(json as number))
+})
+
+t.test('a plain peer.stop() finishes a running task, and the app serves again after start()', async (t) => {
+  const caller = await served(t)
+  const work = new Dispatcher(caller)
+  const a = await hosted(t, {}, [caller.name])
+  await writeFiles(a.folder, { 'apps/zoo/patient.js': patient, 'apps/zoo/two': '' })
+  await settled([a], 'zoo/patient', a.host.run('zoo/patient'), ({ state }) => state === 'running')
+  await work.waitFor('apps/zoo/patient')
+  const begun = begins(a, 'one')
+  const one = work.request('apps/zoo/patient', 'one')
+  await begun
+
+  const stopped = a.peer.stop()
+  await t.rejects(work.request('apps/zoo/patient', 'two', { timeout: 1_000 }), { maybeExecuted: false })
+  await writeFiles(a.folder, { 'apps/zoo/one': '' })
+  const pid = await one
+  await stopped
+
+  await a.peer.start().ready()
+  await work.waitFor('apps/zoo/patient')
+  t.equal(await work.request('apps/zoo/patient', 'two'), pid, 'the same process responds')
 })
 
 t.test('running tasks fail when the grace period expires, and a second stop() can shorten that period', async (t) => {

@@ -1,12 +1,5 @@
-import { once } from 'node:events'
-import { setImmediate as nextIteration } from 'node:timers/promises'
-import t, { type Test } from 'tap'
-import { Telepathine } from '../../lib/index.js'
-import { Dispatcher, openQueue } from '../../lib/work/index.js'
-import { emptyFolder } from '../files/fixtures/disk.js'
-import { waitTimeoutMs } from '../fixtures/limits.js'
+import t from 'tap'
 import { entryPointUrl, Script, scriptFile } from '../fixtures/script.js'
-import { until } from '../fixtures/until.js'
 import { noPostgres, postgres } from '../queue/fixtures/postgres.js'
 
 /**
@@ -57,42 +50,4 @@ t.test('known issue: Slow exit with a stalled database', { skip: noPostgres ?? f
     'after stop(), the process keeps running until the health check times out',
   )
   t.strictSame(exiting.lines, ['checking', 'stopped'], "process.exit() doesn't wait for the query")
-})
-
-/**
- * Stops a worker whose job runs until it is aborted, and closes its queue. Returns whether that job has been aborted by
- * the time a second worker starts it.
- */
-async function isAbortedBeforeRerun(t: Test, { awaitsStop }: { awaitsStop: boolean }): Promise<boolean> {
-  const url = `file:${await emptyFolder(t)}`
-  const signals: AbortSignal[] = []
-  const startWorker = async () => {
-    const queue = await openQueue(url)
-    const peer = await new Telepathine(0).start().ready()
-    const work = new Dispatcher(peer, { queue })
-    work.serve('record', (_, { signal }) => (signals.push(signal), once(signal, 'abort')), { durable: true })
-    return { queue, peer, work }
-  }
-  const first = await startWorker()
-  await first.work.enqueue('record')
-  await until(() => signals.length === 1)
-  const second = await startWorker()
-
-  const stopped = first.peer.stop({ grace: awaitsStop ? 0 : waitTimeoutMs })
-  await (awaitsStop ? stopped : nextIteration())
-  await first.queue.close()
-  await until(() => signals.length === 2)
-  const { aborted } = signals[0]!
-
-  await Promise.all([stopped, first.peer.stop({ grace: 0 }), second.peer.stop({ grace: 0 })])
-  await second.queue.close()
-  return aborted
-}
-
-t.test('known issue: Jobs outlive their queue', async (t) => {
-  t.notOk(await isAbortedBeforeRerun(t, { awaitsStop: false }), 'the job runs on two workers concurrently')
-  t.ok(
-    await isAbortedBeforeRerun(t, { awaitsStop: true }),
-    'workaround: after an awaited stop, only one worker runs it',
-  )
 })
