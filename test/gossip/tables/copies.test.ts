@@ -48,6 +48,13 @@ for (const [name, [outcome, write]] of Object.entries(writes)) {
   })
 }
 
+test('if an explicit timeoutMS expires, the error code is ERR_TIMEOUT even if a write has no other copy', async (t) => {
+  const { sim, peer } = await cluster(2)
+  sim.partition([1])
+  peer(1).map('m').set('key', 1)
+  await t.rejects(peer(1).stop({ timeoutMS: 500 }), { code: 'ERR_TIMEOUT', message: /no running peer has confirmed/ })
+})
+
 test('a write that is saved to disk is not lost', async (t) => {
   const { sim, peer, stop } = await cluster(2, { persistShared: 'data' })
   sim.partition([1])
