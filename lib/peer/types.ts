@@ -59,7 +59,7 @@ export interface StopOptions {
   readonly drainMS?: number | undefined
   /**
    * The grace period in milliseconds. After the drain, the peer stops accepting work and gives in-flight work this long
-   * to finish. If omitted, running handlers are aborted immediately.
+   * to finish. If omitted, accepted work has 5 seconds, and streams, leaders and outgoing calls aren't awaited.
    *
    * Setting this option also permanently stops everything built on the peer: request handling on its `server`,
    * dispatchers, leaders, entities, Socket.IO servers, servents, agents, mappers, apps and file sync.
@@ -68,9 +68,9 @@ export interface StopOptions {
   /**
    * The time allowed for handoff, flushing writes and leaving the cluster after the grace period, in milliseconds. It
    * can't be `Infinity`. If any peer hasn't acknowledged the final writes in time, `stop()` rejects with `ERR_TIMEOUT`.
-   * If you omit this option, `stop()` waits up to 10 seconds and reports lost writes without rejecting.
+   * If you omit this option, `stop()` waits up to 10 seconds, and only warns about writes that some peer is missing.
    *
-   * Without `grace`, this option also limits the wait for a component, such as a dispatcher, that is already stopping.
+   * Without `grace`, this option also limits the wait for accepted work, and for a layer that is already stopping.
    */
   readonly timeoutMS?: number | undefined
 }

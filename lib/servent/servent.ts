@@ -341,8 +341,11 @@ export class Servent extends EventEmitter {
     // would receive them.
     const stopped = mesh.waitForStallRecovery()?.then(() => mesh.stop()) ?? mesh.stop()
     await Promise.all([this.#closePromise, stopped])
-    if (this.#userPeer === undefined) await mesh.telepathine.stop()
-    this.#emit('close')
+    try {
+      if (this.#userPeer === undefined) await mesh.telepathine.stop()
+    } finally {
+      this.#emit('close')
+    }
   }
 
   /**
