@@ -58,7 +58,7 @@ export class ServerRequests {
     return count
   }
 
-  /** Whether any of the requests in {@link count} is waiting for its response to start, apart from Socket.IO's polls. */
+  /** Whether a request in {@link count} is waiting for its response to start, apart from Socket.IO's polls. */
   get hasUnanswered(): boolean {
     const responses = [...this.#responses.values()].flatMap((each) => [...each])
     return (
