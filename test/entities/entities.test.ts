@@ -98,6 +98,15 @@ t.test('a peer can restart and host entities again after its shutdown timed out'
   t.strictSame(cluster.sim.violations, [])
 })
 
+t.test("a peer that doesn't host entities leaves no timer if it stops right after its dispatcher", async (t) => {
+  const cluster = await Cluster.of(counter, { peers: 1, hasQueue: false, entities: { host: false } })
+  const { peer, work } = cluster.members[0]!
+  await work.stop({ grace: 10_000 })
+  await peer.stop()
+  await cluster.sim.run(1)
+  t.strictSame(cluster.sim.violations, [])
+})
+
 t.test('a call waits until some peer hosts the entity type, and fails if that host lacks the method', async (t) => {
   const cluster = await Cluster.of(counter, { peers: 1, entities: { host: false } })
   const error = await cluster.failure(cluster.at(0).get('tea', { timeout: 100 }).add())
