@@ -2,8 +2,10 @@ import t from 'tap'
 import { defineEntity, Entities } from '../../lib/entities/index.js'
 import type { Engine } from '../../lib/queue/engine.js'
 import { Dispatcher, openQueue, Queue } from '../../lib/work/index.js'
-import { Cluster, counter, keysOf, openedTwice } from './fixtures/cluster.js'
+import { Cluster, counter, keysOf, openedTwice, type Place } from './fixtures/cluster.js'
 import { long } from '../fixtures/long.js'
+import { captureWarnings } from '../fixtures/warnings.js'
+import { forEver } from '../work/fixtures/simulated.js'
 
 for (const hasQueue of [true, false]) {
   const mode = hasQueue ? 'with a queue' : 'without a queue'
@@ -106,6 +108,21 @@ t.test("a peer that doesn't host entities leaves no timer if it stops right afte
   await cluster.sim.run(1)
   t.strictSame(cluster.sim.violations, [])
 })
+
+for (const otherWorkMs of [0, 300, 4_000]) {
+  t.test(`after a hung method, a close hook finishes in a plain stop that waits ${otherWorkMs} ms`, async (t) => {
+    const define = ({ sleep, note }: Place) =>
+      defineEntity('room', { methods: { hang: forEver }, close: () => sleep(500).then(() => note('closed')) })
+    const cluster = await Cluster.of(define, { peers: 1 })
+    const { peer, work, entities } = cluster.members[0]!
+    work.serve('other', () => new Promise((resolve) => peer.after(otherWorkMs + 100, () => resolve(0))))
+    const calls = Promise.allSettled([entities.get('a').hang(), work.request('other')])
+    await cluster.sim.run(100)
+    await captureWarnings(() => peer.stop())
+    t.strictSame(cluster.log, ['closed'])
+    await calls
+  })
+}
 
 t.test('a call waits until some peer hosts the entity type, and fails if that host lacks the method', async (t) => {
   const cluster = await Cluster.of(counter, { peers: 1, entities: { host: false } })
