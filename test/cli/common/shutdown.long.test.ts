@@ -185,6 +185,8 @@ t.test('the timeout of an upload is the sum of --answer-timeout and --timeout', 
 
 t.test('send --wait prints the job ID if it is interrupted while enqueuing the job', posix, async (t) => {
   const address = await mockPeer(t, (_, response) => {
+    // The command may poll for the job before it handles the signal, and a second signal would kill it.
+    if (script.child.killed) return
     script.child.kill()
     response.end('{"token":"the-token"}')
   })
