@@ -50,19 +50,21 @@ export interface StoppingProcess {
    * `graceMs` after that.
    */
   onStopCalled(drainMs: number, graceMs: number): void
+  /** Called for each `stop()` call that rejects. */
+  onRejected: (error: unknown) => void
 }
 
 /** Performs a `stop` step, and resolves when both `stop()` calls have finished. */
 export async function runStop({ grace, drainMS, second }: StopStep, process: StoppingProcess): Promise<void> {
-  const { peer, work, clock } = process
+  const { peer, work, clock, onRejected } = process
   let joined: Promise<void> | undefined
   const overlap = (): void => {
     process.onStopCalled(0, second?.grace ?? Infinity)
-    joined = (drainMS === undefined ? peer : work).stop({ grace: second?.grace })
+    joined = (drainMS === undefined ? peer : work).stop({ grace: second?.grace }).catch(onRejected)
   }
   const cancel = second && clock.after(second.afterMs, overlap)
   process.onStopCalled(drainMS ?? 0, grace)
-  await (drainMS === undefined ? work.stop({ grace }) : peer.stop({ drainMS, grace }))
+  await (drainMS === undefined ? work.stop({ grace }) : peer.stop({ drainMS, grace })).catch(onRejected)
   cancel?.()
   await joined
 }

@@ -193,13 +193,11 @@ export class DurableProgram {
       life.drainEndsAt = Math.min(life.drainEndsAt ?? Infinity, now() + drainMs)
       life.graceEndsAt = Math.min(life.graceEndsAt ?? Infinity, now() + drainMs + graceMs)
     }
-    try {
-      await runStop(step, { peer: this.#peer, work: this.#work, clock: this.#clock, onStopCalled })
-      await this.queue.close()
-      await this.#peer.stop()
-    } catch (error) {
-      if (!(error instanceof TelepathineError && expectedCodes.has(error.code))) this.#recordUnexpectedError(error)
-    }
+    // Unfinished jobs stay in the queue, so this shutdown has nothing to lose.
+    const onRejected = (error: unknown): void => this.#recordUnexpectedError(error)
+    await runStop(step, { peer: this.#peer, work: this.#work, clock: this.#clock, onStopCalled, onRejected })
+    await this.queue.close().catch(onRejected)
+    await this.#peer.stop().catch(onRejected)
     this.recordExit(false)
   }
 

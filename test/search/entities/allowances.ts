@@ -5,8 +5,9 @@ import {
   valueAfter,
   type EntityProcess,
   type MethodRun,
+  type RejectedStop,
 } from './history.js'
-import type { World } from './plan.js'
+import type { TimedFault, World } from './plan.js'
 
 /** The faults that can cause a process to lose its lease. */
 export const leaseFaults = ['stall', 'away', 'fail', 'slow', 'late'] as const
@@ -117,6 +118,24 @@ export class GuaranteeExceptions {
     const isOver =
       at + 1 >= Math.min(abortedAt + abandonAfterMs, leavesAt + grace, Math.max(from + abandonAfterMs, instance.to))
     return (isOver || (instance.to <= at && mayLackLease.length > 0)) && this.#markUsed('two:given-up')
+  }
+
+  /** Whether a fault explains each loss that a shutdown reported. */
+  mayHaveLost({ at, by, message }: RejectedStop): boolean {
+    const { history, world } = this
+    const hadFault = (ops: readonly TimedFault['op'][], from: number, machine?: number): boolean =>
+      history.faultsBetween(ops, from, at, machine).length > 0
+    // The hooks are short, so the host stops waiting for one only if it has stalled or might have lost the entity.
+    const mayAbandon = ({ instance, what, to }: MethodRun): boolean =>
+      instance.by === by &&
+      typeof what === 'string' &&
+      to > by.leavesAt &&
+      hadFault([...leaseFaults, 'refuse'], instance.from, by.machine)
+    const isExplained = (loss: string): boolean =>
+      loss.includes('a hook of')
+        ? history.runs.some(mayAbandon)
+        : loss.includes('before handing off') && !world.hasQueue && hadFault(['cut', 'stall', 'refuse'], by.leavesAt)
+    return message.split('\n').every(isExplained)
   }
 
   #markUsed(name: string): true {

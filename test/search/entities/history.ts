@@ -74,6 +74,13 @@ export interface EntityFaultSpan extends Span {
   readonly machine: number
 }
 
+/** A `stop()` call that rejected. Its message has one line for each loss. */
+export interface RejectedStop {
+  readonly at: number
+  readonly by: EntityProcess
+  readonly message: string
+}
+
 export class EntityHistory {
   readonly processes: EntityProcess[] = []
   /** All calls, in ID order. */
@@ -85,6 +92,7 @@ export class EntityHistory {
   readonly faults: EntityFaultSpan[] = []
   /** Unexpected errors that the test programs received. */
   readonly errors: { readonly at: number; readonly message: string }[] = []
+  readonly rejectedStops: RejectedStop[] = []
   readonly violations: Violation[] = []
   /** By this time, the cluster should have recovered from the last fault, and every machine has a running process. */
   healedAt = Infinity

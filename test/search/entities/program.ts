@@ -1,6 +1,5 @@
 import { setMaxListeners } from 'node:events'
 import { sleep } from '../../../lib/common/async/wait.js'
-import { TelepathineError } from '../../../lib/common/errors.js'
 import { pick, type Random } from '../../../lib/common/pure/random.js'
 import type { Clock } from '../../../lib/common/time/clock.js'
 import { defineEntity, Entities, type Entity } from '../../../lib/entities/index.js'
@@ -241,18 +240,17 @@ export class EntityProgram {
   /** Shuts down gracefully, and then exits. */
   async stop(step: StopStep): Promise<void> {
     const { process } = this
-    const { now } = this.#context
+    const { history, now } = this.#context
     process.leavesAt = now()
     const onStopCalled = (_: number, graceMs: number): void => {
       process.grace = Math.min(process.grace, now() - process.leavesAt + graceMs)
     }
-    try {
-      await runStop(step, { peer: this.#peer, work: this.#work, clock: this.#clock, onStopCalled })
-      await this.queue?.close()
-      await this.#peer.stop()
-    } catch (error) {
-      if (!(error instanceof TelepathineError && error.code === 'ERR_QUEUE')) this.#recordUnexpectedError(error)
+    const onRejected = (error: unknown): void => {
+      if (this.#isAlive) history.rejectedStops.push({ at: now(), by: process, message: String(error) })
     }
+    await runStop(step, { peer: this.#peer, work: this.#work, clock: this.#clock, onStopCalled, onRejected })
+    await this.queue?.close().catch(onRejected)
+    await this.#peer.stop().catch(onRejected)
     this.recordExit(false)
   }
 

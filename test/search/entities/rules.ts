@@ -16,6 +16,7 @@ export const rules = {
   events: 'a listener gets the events of stored changes, once and in order',
   gap: 'a listener learns when it has missed events',
   orderly: 'orderly joins and stops fail no call',
+  loss: 'a stop rejects only if a fault made it abandon a hook or lose state',
   recovers: 'an overloaded key serves again after the cause has ended and its backlog was shed',
   apart: 'slow methods of one key fail no call of another',
   healed: 'after the last fault, each call succeeds',

@@ -26,6 +26,7 @@ export function checkHistory(world: World, history: EntityHistory): EntityOutcom
   const { tally, check } = findings
   const allowances = new GuaranteeExceptions(world, history)
   for (const { at, message } of history.errors) check('errors', false, at, () => message)
+  for (const stop of history.rejectedStops) check('loss', allowances.mayHaveLost(stop), stop.at, () => stop.message)
   for (const each of history.violations) check('invariants', false, each.atMs, () => JSON.stringify(each))
   for (const checkPart of [checkCalls, checkInstances, checkEvents]) checkPart(allowances, check)
   const count = (name: string): void => tally.addAll('faults', { [name]: 1 })
