@@ -81,7 +81,7 @@ export class JobRunner {
         `jobs that have lost their worker twice, such as ${example}, start one at a time in each process, and long ` +
         'ones at a rate of one per minute',
       remedy:
-        'a deploy without a SIGTERM handler is treated as a crash, so await peer.stop({ grace }) on that signal. ' +
+        'a deploy without a SIGTERM handler is treated as a crash, so set the peer option stopOnSignals. ' +
         'Otherwise, find out why workers crash; a job that causes crashes becomes a dead letter',
     })
   }
