@@ -130,7 +130,7 @@ export class GuaranteeExceptions {
       instance.by === by &&
       typeof what === 'string' &&
       to > by.leavesAt &&
-      hadFault([...leaseFaults, 'refuse'], instance.from, by.machine)
+      hadFault([...leaseFaults, 'refuse'], instance.from - world.leaseMS, by.machine)
     const isExplained = (loss: string): boolean =>
       loss.includes('a hook of')
         ? history.runs.some(mayAbandon)
