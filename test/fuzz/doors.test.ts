@@ -111,6 +111,10 @@ long('a peer survives mutated datagrams and frames while a dashboard is connecte
   newcomer.set('last', 1)
   await world.until(() => peer.getRemote(newcomer.name, 'last') === 1)
   t.ok(peer.rejections > 1_000, 'most of it was rejected')
+  // Forged messages can create map entries and members that never respond, so the last peer can't hand off the entries.
+  for (const each of [peer, other, newcomer]) {
+    await world.settle(each.stop().catch((error: unknown) => t.match(error, { code: 'ERR_PEER_LOST' })))
+  }
 })
 
 function withSum(bytes: Uint8Array): Uint8Array {
