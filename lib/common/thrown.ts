@@ -50,7 +50,7 @@ export function errorCodeOf(thrown: unknown): unknown {
 }
 
 /** Returns a property of an error, or undefined if a proxy or getter throws when it is read. */
-export function errorProperty(thrown: unknown, name: 'code' | 'name' | 'stack'): unknown {
+export function errorProperty(thrown: unknown, name: 'cause' | 'code' | 'name' | 'stack'): unknown {
   try {
     return (thrown as Readonly<Record<string, unknown>> | null | undefined)?.[name]
   } catch {

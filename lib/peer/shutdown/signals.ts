@@ -1,7 +1,7 @@
 /** Implements the `stopOnSignals` option. All peers of a process share one set of listeners, and exit together. */
 import { TelepathineError } from '../../common/errors.js'
 import { ineffectiveOption } from '../../common/options.js'
-import { errorCodeOf } from '../../common/thrown.js'
+import { errorCodeOf, errorProperty } from '../../common/thrown.js'
 import type { SignalOptions, StopOptions } from '../types.js'
 import { defaultGraceMs } from './hooks.js'
 
@@ -96,14 +96,15 @@ async function runStep<T>(items: Iterable<T>, step: (item: T) => unknown): Promi
   await Promise.all([...items].map((item) => (async () => step(item))().catch(fail)))
 }
 
-/** Startup code and timers keep running, and must not crash the shutdown when they find the peer or queue closed. */
+/**
+ * Keeps an uncaught error from ending the process midway, which would lose the remaining work. Startup code and timers
+ * keep running, so errors that only say that the peer or queue has closed are expected.
+ */
 function handleUncaught(error: unknown): void {
-  const code = errorCodeOf(error)
-  if (code === 'ERR_STOPPED' || code === 'ERR_QUEUE' || printedErrors.has(error)) return
-  // Any other error ends the process as usual, unless the program has a listener of its own.
-  if (process.listenerCount('uncaughtException') > 1) return
-  fail(error)
-  process.exit()
+  const codes = [errorCodeOf(error), errorCodeOf(errorProperty(error, 'cause'))]
+  const isExpected = codes.some((code) => code === 'ERR_STOPPED' || code === 'ERR_QUEUE')
+  // If the program has a listener of its own, that listener reports the error.
+  if (!isExpected && process.listenerCount('uncaughtException') === 1) fail(error)
 }
 
 function fail(error: unknown): void {
