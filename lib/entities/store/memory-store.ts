@@ -138,7 +138,7 @@ export class MemoryEntityStore implements EntityStore {
     this.#isEnded = true
     this.#discoveryDone.resolve()
     const { router, type, placement, addLoss } = this.#deps
-    const hasSuccessor = placement.hasOtherHost(router.port.name)
+    const hasSuccessor = placement.hasOtherHost(router.port.name) || this.#findUnresponsiveHost() !== undefined
     let unsent = 0
     for (const ownership of this.#shards.values()) {
       if (ownership.isEnded || hasSuccessor) unsent += ownership.states.size
@@ -191,6 +191,13 @@ export class MemoryEntityStore implements EntityStore {
     return true
   }
 
+  /** Returns a host that was declared dead but may still be running, as in a partition. */
+  #findUnresponsiveHost(): string | undefined {
+    const { port, registry } = this.#deps.router
+    const { hosts } = getServiceNames(this.#deps.type)
+    return port.state.view.unresponsivePeers.find((peer) => registry.getPeerEndpoints(peer).has(hosts))
+  }
+
   /** Returns a hash of the names of all peers that might own shards. */
   #hashMembership(): number {
     return this.#deps.router.registry.endpoints(this.#service).reduce((hash, { peer }) => hash32(peer, hash), 0)
@@ -231,8 +238,11 @@ export class MemoryEntityStore implements EntityStore {
       }
       if (placement.store === noQueueStoreId && to === undefined) {
         if (clock.now() - startedAt >= newHostTimeoutMs) {
-          const cause = `${router.port.name} is dropping its states of ${type}, because no other peer hosts that type`
-          const remedy = 'start the next host before the last one stops, or use a queue'
+          const host = this.#findUnresponsiveHost()
+          const why = host === undefined ? 'no other peer hosts that type' : `the host ${host} is not responding`
+          const cause = `${router.port.name} is dropping its states of ${type}, because ${why}`
+          const remedy = 'keep another host running and reachable, or use a queue'
+          if (host !== undefined) addLoss({ code: 'ERR_PEER_LOST', cause, remedy })
           const count = states.length
           router.port.reporter.report({
             code: 'ERR_NO_WORKER',

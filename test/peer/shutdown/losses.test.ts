@@ -94,3 +94,31 @@ t.test('stopping all entity hosts resolves, whether together, staggered or one a
     }
   }
 })
+
+t.test('stop() rejects if it drops entity states while the other hosts are unreachable, but not killed', async (t) => {
+  for (const isKilled of [false, true]) {
+    const sim = await memoryHosts(1)
+    if (isKilled) for (const index of [1, 2]) sim.crash(index)
+    else sim.partition([0])
+    await sim.run(20_000)
+    const stop = () => sim.peers[0].stop().catch(({ code }) => code)
+    await captureWarnings(async () => t.equal(await stop(), isKilled ? undefined : 'ERR_PEER_LOST'))
+  }
+})
+
+t.test("while a whole cluster stops, a timer's pushes fail only with ERR_STOPPED", async (t) => {
+  const codes = new Set<string>()
+  for (let seed = 1; seed <= 20; seed++) {
+    const { sim, works } = await stoppingCluster(3, seed)
+    for (const [i, peer] of sim.peers.entries()) {
+      works[i].serve('mail', () => new Promise((done) => peer.after(80, done)))
+      peer.every(30, () => works[i].push('mail').catch(({ code }) => codes.add(code)))
+    }
+    await sim.run(500)
+    const stops = sim.peers.map(
+      (peer, i) => new Promise((done) => peer.after(i * seed * 12, () => done(peer.stop({ grace: 5_000 })))),
+    )
+    await Promise.all([...stops, sim.run(6_000)])
+  }
+  t.strictSame([...codes], ['ERR_STOPPED'])
+})
