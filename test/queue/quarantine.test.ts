@@ -86,7 +86,7 @@ t.test('quarantined jobs start one at a time across all job names, with a single
     [3, 0, 1, 2].map((input, at) => [input, 100 * at]),
   )
   t.equal(warnings.filter((text) => text.includes('lost their worker twice')).length, 1)
-  t.match(warnings.join(), /one per minute.*deploy without a SIGTERM handler.*peer\.stop\(\{ grace \}\)/)
+  t.match(warnings.join(), /one per minute.*deploy without a SIGTERM handler.*stopOnSignals/)
 })
 
 t.test('the next quarantined job starts after a minute, even if the previous one still runs', async (t) => {
