@@ -131,10 +131,14 @@ export class GuaranteeExceptions {
       typeof what === 'string' &&
       to > by.leavesAt &&
       hadFault([...leaseFaults, 'refuse'], instance.from - world.leaseMS, by.machine)
-    const isExplained = (loss: string): boolean =>
-      loss.includes('a hook of')
-        ? history.runs.some(mayAbandon)
-        : loss.includes('before handing off') && !world.hasQueue && hadFault(['cut', 'stall', 'refuse'], by.leavesAt)
+    const networkFaults = ['cut', 'stall', 'refuse'] as const
+    const hadCrash = history.processes.some(({ wasKilled, to }) => wasKilled && to <= at)
+    const isExplained = (loss: string): boolean => {
+      if (loss.includes('a hook of')) return history.runs.some(mayAbandon)
+      if (world.hasQueue) return false
+      if (loss.includes('is not responding')) return hadCrash || hadFault(networkFaults, by.from)
+      return loss.includes('before handing off') && hadFault(networkFaults, by.leavesAt)
+    }
     return message.split('\n').every(isExplained)
   }
 
