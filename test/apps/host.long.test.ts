@@ -1,7 +1,9 @@
+import { once } from 'node:events'
 import { existsSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
+import { captureWarnings } from '../fixtures/warnings.js'
 import { AppHost, type Standing } from '../../lib/apps/index.js'
 import { manifestHash, signManifest } from '../../lib/apps/bundle/manifest.js'
 import { rankPeers } from '../../lib/apps/rollout/app-state.js'
@@ -337,6 +339,21 @@ t.test('a plain peer.stop() finishes a running task, and the app serves again af
   await a.peer.start().ready()
   await work.waitFor('apps/zoo/patient')
   t.equal(await work.request('apps/zoo/patient', 'two'), pid, 'the same process responds')
+})
+
+t.test("stop() rejects for a handler's unfinished push, but not for one that a listener never answers", async (t) => {
+  for (const [code, expected] of [
+    ['module.exports = () => new Promise(() => console.log("begun"))', 'ERR_TIMEOUT'],
+    ['process.on("message", () => console.log("begun"))', undefined],
+  ]) {
+    const a = await hosted(t)
+    const work = new Dispatcher(a.peer)
+    await writeFiles(a.folder, { 'apps/zoo/log.cjs': code })
+    a.host.run('zoo/log')
+    await work.waitFor('apps/zoo/log')
+    await Promise.all([once(a.host, 'output'), work.push('apps/zoo/log')])
+    await captureWarnings(async () => t.equal(await a.peer.stop({ grace: 0 }).catch((error) => error.code), expected))
+  }
 })
 
 t.test('running tasks fail when the grace period expires, and a second stop() can shorten that period', async (t) => {

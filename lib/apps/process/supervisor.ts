@@ -1,6 +1,8 @@
 import { setLongTimeout } from '../../common/time/clock.js'
 import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
+import { getDispatcherInternals } from '../../work/dispatcher.js'
+import { currentHandler } from '../../work/server/handler.js'
 import { JobCall } from '../../work/jobs/job-call.js'
 import type { Dispatcher, Handler, Withdraw } from '../../work/index.js'
 import { durableAfterStartTag, startingTag } from '../../work/routing/adverts.js'
@@ -410,6 +412,9 @@ export class AppSupervisor {
     const handler: Handler = (input: unknown, call) => {
       const { streams, signal, deadline } = call
       const options = { streams, signal, deadline, emit: (value: unknown) => call.emit(value) }
+      // A listener doesn't have to respond to a push, so shutdown can't tell whether it has finished.
+      const context = this.#activeRunner.usesListener ? currentHandler() : undefined
+      if (context !== undefined) getDispatcherInternals(work).router.port.shutdown.unconfirmableWork.add(context)
       return this.#runTask(input, options, call instanceof JobCall ? call.delivery.token : undefined)
     }
     this.#withdrawCallback ??= work.serve(appServiceName(this.app), handler, {
