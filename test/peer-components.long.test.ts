@@ -6,7 +6,7 @@ import { entryPointUrl, Script, scriptFile } from './fixtures/script.js'
 
 t.setTimeout(fileTimeoutMs)
 
-/** Runs `code` on a peer whose port is in use, and returns the exit code and whether the process crashed with that. */
+/** Runs `code` on a peer whose port is in use, and returns the exit code and whether the process printed that. */
 async function run(t: Test, entry: Parameters<typeof entryPointUrl>[0], code: string): Promise<unknown[]> {
   await using holder = await new Telepathine(0).start().ready()
   const file = await scriptFile(
@@ -19,7 +19,7 @@ async function run(t: Test, entry: Parameters<typeof entryPointUrl>[0], code: st
     ${code}`,
   )
   const script = new Script(t, file)
-  return [await script.ended, /code: 'EADDRINUSE'/.test(script.stderr)]
+  return [await script.ended, /EADDRINUSE/.test(script.stderr)]
 }
 
 const sync = `new lib.FileSync(peer, dir, { stateDirectory: dir + '-state' })`
@@ -34,7 +34,7 @@ for (const [entry, code] of [
   ['telepathine/nanite', `new lib.Agent(peer); new lib.Mapper(peer)`],
   ['telepathine/socket.io', `lib.createAdapter(peer)`],
 ] as const) {
-  t.test(`an unhandled failed start crashes the process after ${code}`, async (t) => {
+  t.test(`an unhandled failed start exits with 1 after ${code}`, async (t) => {
     t.strictSame(await run(t, entry, code), [1, true])
   })
 }
@@ -47,6 +47,13 @@ for (const handler of [
   `sync.once('error', ignore)`,
 ]) {
   t.test(`${handler} handles the failed start of a peer with a FileSync`, async (t) => {
-    t.strictSame(await run(t, 'telepathine/files', `const sync = ${sync}; ${handler}`), [0, false])
+    t.match(await run(t, 'telepathine/files', `const sync = ${sync}; ${handler}`), [0])
+  })
+}
+
+for (const handler of ['peer.ready().catch(ignore)', 'sync.ready().catch(ignore)']) {
+  t.test(`${handler} can follow the failed start of a peer with a FileSync`, async (t) => {
+    const code = `const sync = ${sync}; process.once('warning', () => ${handler})`
+    t.strictSame(await run(t, 'telepathine/files', code), [0, true])
   })
 }
