@@ -3,7 +3,6 @@ import { outsideRequest } from '../common/async/context.js'
 import { errorMessage, toError } from '../common/thrown.js'
 import { createDebug } from '../common/debug.js'
 import { describeValue, invalidArgument } from '../common/arguments.js'
-import { hasFakeTimers } from '../common/time/clock.js'
 import { StallDetector } from '../common/time/stall-detector.js'
 import { TelepathineError } from '../common/errors.js'
 import { parseAddress } from '../net/address/address.js'
@@ -19,7 +18,6 @@ import { JoinGate } from './join-gate.js'
 import { snapshot } from './snapshot.js'
 import type { UndeliveredError } from './types.js'
 import { isUid } from './uid.js'
-import { currentHandler } from '../work/server/handler.js'
 import { getDispatcherInternals } from '../work/dispatcher.js'
 
 const log = createDebug('telepathine:servent')
@@ -213,24 +211,15 @@ export class ServentMesh {
     return this.stalls.recovery()?.then(() => new Promise((resolve) => this.#port.clock.soon(resolve)))
   }
 
-  /**
-   * Flushes pending events and disconnects from the other servents. The underlying peer keeps running.
-   *
-   * @param graceMs how long to wait for running workers and methods, unless one of them is the caller
-   */
-  stop(graceMs: number): Promise<void> {
-    return (this.#stopped ??= this.#stop(currentHandler() || hasFakeTimers(this.#port.clock) ? 0 : graceMs))
+  /** Flushes pending events and disconnects from the other servents. The underlying peer keeps running. */
+  stop(): Promise<void> {
+    return (this.#stopped ??= this.#stop())
   }
 
-  async #stop(graceMs: number): Promise<void> {
+  async #stop(): Promise<void> {
     const { clock, shutdown } = this.#port
-    const { caller, router } = getDispatcherInternals(this.#dispatcher)
-    const calls = router.server.services.get(serviceName)?.calls
-    const endsAt = clock.now() + graceMs
-    const isAwaited = (): boolean =>
-      shutdown.isInGracePeriod
-        ? this.#runningCallCount + caller.limit.pending > 0
-        : !shutdown.isStopping && clock.now() < endsAt && calls?.values().some(({ hasEnded }) => !hasEnded) === true
+    const { limit } = getDispatcherInternals(this.#dispatcher).caller
+    const isAwaited = (): boolean => shutdown.isInGracePeriod && this.#runningCallCount + limit.pending > 0
     if (isAwaited()) await pollWhile(clock, isAwaited)
     this.#isStopped = true
     this.joinGate.stop()
@@ -356,8 +345,7 @@ export class ServentMesh {
     const [kind, ...rest] = Array.isArray(message) ? (message as unknown[]) : []
     const isRemoved = kind === 'events' ? this.#removedPeerIds.get(from) === rest[0] : this.#removedPeerIds.has(from)
     if (isRemoved) throw new TelepathineError('ERR_DENIED', `${from} was removed`)
-    const isStopping = this.#port.shutdown.isStopping || this.#stopped !== undefined
-    if (kind !== 'events' && from !== this.#port.name && isStopping) {
+    if (kind !== 'events' && from !== this.#port.name && this.#port.shutdown.isStopping) {
       throw new TelepathineError('ERR_DRAINING', `${this.#port.name} is stopping`)
     }
     switch (kind) {

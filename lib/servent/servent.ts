@@ -12,7 +12,6 @@ import { formatAddress, isLoopback, parseAddress, parseHost, parsePort } from '.
 import { checkOptions } from '../peer/option-checks.js'
 import type { TelepathineOptions } from '../peer/options.js'
 import { getPeerPort } from '../peer/port.js'
-import { defaultGraceMs } from '../peer/shutdown/hooks.js'
 import { Telepathine } from '../index.js'
 import type { Missing } from '../work/index.js'
 import { warnUnhandledError } from '../common/warnings.js'
@@ -325,7 +324,7 @@ export class Servent extends EventEmitter {
       if (this.#mesh !== mesh) return
       this.#mesh = undefined
       this.#startPromise = undefined
-      void mesh.stop(0)
+      void mesh.stop()
       this.#reportError(error)
       return
     }
@@ -338,11 +337,9 @@ export class Servent extends EventEmitter {
   async #close(mesh: ServentMesh): Promise<void> {
     this.#mesh = undefined
     this.#isListening = false
-    // Closing a servent's own peer is a plain stop, which finishes accepted work.
-    const graceMs = this.#userPeer === undefined ? defaultGraceMs : 0
     // If jobs are waiting for this peer to recover from a stall, send them before stopping. Otherwise, no other node
     // would receive them.
-    const stopped = mesh.waitForStallRecovery()?.then(() => mesh.stop(graceMs)) ?? mesh.stop(graceMs)
+    const stopped = mesh.waitForStallRecovery()?.then(() => mesh.stop()) ?? mesh.stop()
     await Promise.all([this.#closePromise, stopped])
     try {
       if (this.#userPeer === undefined) await mesh.telepathine.stop()

@@ -2,7 +2,6 @@ import { once } from 'node:events'
 import { createServer } from 'node:http'
 import { setTimeout as delay } from 'node:timers/promises'
 import t from 'tap'
-import { deferred } from '../../../lib/common/async/wait.js'
 import { defineEntity, Entities } from '../../../lib/entities/index.js'
 import { Telepathine } from '../../../lib/index.js'
 import { Actor, Agent, Mapper } from '../../../lib/nanite/index.js'
@@ -198,38 +197,4 @@ t.test("a plain stop waits for a web request, but not for a streaming response o
   }
   t.strictSame(await captureWarnings(() => peer.stop()), [])
   t.ok(isAnswered)
-})
-
-t.test("a running entity method doesn't use up its close hook's time in a plain stop", async (t) => {
-  const { sim, works, sleep, stop } = await stoppingCluster(1)
-  const Doc = defineEntity('doc', { close: () => sleep(3_000), methods: { slow: () => sleep(4_500) } })
-  const call = new Entities(works[0], Doc).get('a').slow()
-  await sim.run(400)
-  await t.resolves(Promise.all([stop(), call]))
-})
-
-t.test('closing a servent that has its own peer finishes its running job', async (t) => {
-  const [sender, worker] = [new Servent(), new Servent()]
-  t.teardown(() => sender.close())
-  const results: unknown[] = []
-  const started = deferred()
-  void started.promise.then(() => worker.close())
-  worker.createWorker('slow', () => {
-    started.resolve()
-    return delay(200, 'done')
-  })
-  await once(sender.listen(0), 'listening')
-  worker.connect(sender.address().port)
-  await once(sender, 'peer')
-  await new Promise((resolve) => {
-    sender
-      .createWorker('slow', () => 'own')
-      .distribute((job) =>
-        job
-          .on('data', (data) => results.push(data))
-          .on('end', resolve)
-          .run(),
-      )
-  })
-  t.strictSame(results, ['own', 'done'])
 })
