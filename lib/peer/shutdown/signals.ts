@@ -66,6 +66,8 @@ function handleSignal(): void {
   signalCount++
   if (signalCount === 1) {
     process.on('uncaughtException', handleUncaught)
+    // Ctrl-C also ends the other processes of a pipeline, which must not turn a log line into a crash.
+    for (const stream of [process.stdout, process.stderr]) stream.on('error', () => undefined)
     // Let the program's own listeners run first, while the peer is still usable.
     queueMicrotask(() => void stopAndExit())
   } else if (signalCount === 2) {
@@ -96,15 +98,14 @@ async function runStep<T>(items: Iterable<T>, step: (item: T) => unknown): Promi
   await Promise.all([...items].map((item) => (async () => step(item))().catch(fail)))
 }
 
-/**
- * Keeps an uncaught error from ending the process midway, which would lose the remaining work. Startup code and timers
- * keep running, so errors that only say that the peer or queue has closed are expected.
- */
+/** Startup code and timers keep running, and must not crash the shutdown when it makes their calls fail. */
 function handleUncaught(error: unknown): void {
-  const codes = [errorCodeOf(error), errorCodeOf(errorProperty(error, 'cause'))]
-  const isExpected = codes.some((code) => code === 'ERR_STOPPED' || code === 'ERR_QUEUE')
-  // If the program has a listener of its own, that listener reports the error.
-  if (!isExpected && process.listenerCount('uncaughtException') === 1) fail(error)
+  const code = errorCodeOf(error)
+  if (code === 'ERR_STOPPED' || code === 'ERR_QUEUE' || printedErrors.has(error)) return
+  if (process.listenerCount('uncaughtException') > 1) return
+  fail(error)
+  // An error that didn't come from this library ends the process as usual.
+  if (![error, errorProperty(error, 'cause')].some((each) => each instanceof TelepathineError)) process.exit()
 }
 
 function fail(error: unknown): void {
