@@ -116,17 +116,20 @@ t.test('a signal after a failed start still runs the steps', async (t) => {
   t.strictSame(await run(t, code), clean('EADDRINUSE closed 0'))
 })
 
-t.test(
-  'any other uncaught error sets the exit code, unless the program handles it, and the work finishes',
-  async (t) => {
-    const code = "await runJob(create(), finishes(100)); kill(); await signaled(); throw new Error('a bug')"
-    t.match(await run(t, code), { result: 'done after closed 1', stderr: /Error: a bug/ })
-    const aborted = code.replace("'a bug'", "'aborted', { cause: { code: 'ERR_QUEUE' } }")
-    t.strictSame(await run(t, aborted), clean('done after closed 0'), 'an error that a closed queue caused is ignored')
-    const listener = "process.on('uncaughtException', () => log('handled'));"
-    t.strictSame(await run(t, listener + code), clean('handled done after closed 0'))
-  },
-)
+t.test("the library's uncaught errors, and a closed pipe, don't interrupt the shutdown", async (t) => {
+  const begin = 'const peer = create(); await runJob(peer, finishes(100)); kill(); await signaled();'
+  const failure = "await Promise.resolve().then(() => peer.set('', 1)).catch((error) => error)"
+  for (const error of [failure, `new Error('aborted', { cause: ${failure} })`])
+    t.match(await run(t, `${begin} throw ${error}`), { result: 'done after closed 1', stderr: /ERR_KEY/ })
+  t.strictSame(await run(t, `${begin} process.stderr.emit('error', new Error('EPIPE'))`), clean('done after closed 0'))
+})
+
+t.test('any other uncaught error ends the shutdown, unless the program handles it', async (t) => {
+  const code = "await runJob(create(), finishes(100)); kill(); await signaled(); throw new Error('a bug')"
+  t.match(await run(t, code), { result: /^1$/, stderr: /Error: a bug/ })
+  const listener = "process.on('uncaughtException', () => log('handled'));"
+  t.strictSame(await run(t, listener + code), clean('handled done after closed 0'))
+})
 
 t.test("a signal doesn't shorten the program's own shutdown", async (t) => {
   for (const options of ['{ grace: 60_000 }', '{ drainMS: 1_000, grace: 0 }', '']) {
