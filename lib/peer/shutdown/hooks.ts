@@ -30,6 +30,8 @@ export interface ShutdownHooks {
   flush?(limitMs: number): Promise<unknown> | undefined
   /** Closes the layer permanently. */
   close?(limitMs: number): Promise<unknown> | undefined
+  /** Kills the child processes that outlasted `close`, and awaits their exit even if no time is left. */
+  killProcesses?(): Promise<unknown>
 }
 
 /** A layer or service that is being stopped individually. */

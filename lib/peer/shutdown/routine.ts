@@ -83,7 +83,9 @@ export class Shutdown {
       const waits = this.#layers().flatMap((layer) => layer[step]?.(leftMs) ?? [])
       if (waits.length > 0) await raceTimeout(this.#clock, leftMs, Promise.allSettled(waits), this.#skip.signal)
     }
+    const exits = closes ? this.#layers().flatMap((layer) => layer.killProcesses?.() ?? []) : []
     await last?.()
+    await Promise.all(exits)
   }
 }
 
