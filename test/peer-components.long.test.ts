@@ -57,3 +57,13 @@ for (const handler of ['peer.ready().catch(ignore)', 'sync.ready().catch(ignore)
     t.strictSame(await run(t, 'telepathine/files', code), [0, true])
   })
 }
+
+t.test('a failed restart crashes the process, although a FileSync awaited the first start', async (t) => {
+  const code = `await peer.ready().catch(ignore)
+    const other = new Telepathine(0)
+    await ${sync.replace('peer', 'other.start()')}.ready()
+    await other.stop()
+    await new Telepathine(other.port).start().ready()
+    other.start()`
+  t.strictSame(await run(t, 'telepathine/files', code), [1, true])
+})
