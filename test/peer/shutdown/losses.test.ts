@@ -122,3 +122,12 @@ t.test("while a whole cluster stops, a timer's pushes fail only with ERR_STOPPED
   }
   t.strictSame([...codes], ['ERR_STOPPED'])
 })
+
+t.test('the error lists five different losses, and counts the rest', async (t) => {
+  const { sim, works } = await stoppingCluster(1)
+  const names = Array.from({ length: 7 }, (_, i) => `mail ${i}`)
+  for (const name of names) works[0].serve(name, never)
+  await Promise.all([...names.map((name) => works[0].push(name)), sim.run(100)])
+  const message = /^(shutdown lost an accepted push of "mail \d"; .*\n){5}and 2 more$/
+  await captureWarnings(() => t.rejects(sim.peers[0].stop({ grace: 0 }), { message }))
+})

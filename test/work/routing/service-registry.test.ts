@@ -2,6 +2,7 @@
 import t from 'tap'
 import { defineEntity, Entities } from '../../../lib/entities/index.js'
 import { type CallOptions, Dispatcher } from '../../../lib/work/index.js'
+import { ServiceRegistry } from '../../../lib/work/routing/service-registry.js'
 import { Simulation } from '../../../simulation/index.js'
 
 /** Creates a cluster in which peers 0 and 1 serve `resize` with four slots each. The other peers are only callers. */
@@ -75,4 +76,16 @@ t.test("entity calls and idle entity listeners do not make a worker's free slots
   for (let i = 0; i < 20; i++) rooms[3]!.listen(`room ${i}`)
   await sim.run(2_000)
   t.strictSame(await fill(work[2]), [4, 4], 'alongside listeners')
+})
+
+t.test('the last 1,000 services that a peer withdrew stay known once it has stopped', async (t) => {
+  const registry = new ServiceRegistry(() => undefined)
+  registry.setAlive('a', true)
+  for (let i = 0; i <= 1_000; i++) {
+    registry.offer('a', `service ${i}`, { version: undefined, concurrency: 1, tags: [], durable: false })
+    registry.offer('a', `service ${i}`, undefined)
+  }
+  t.notOk(registry.knows('service 1'), 'a running peer withdrew it deliberately')
+  registry.setAlive('a', false)
+  t.strictSame([registry.knows('service 0'), registry.knows('service 1')], [false, true])
 })
