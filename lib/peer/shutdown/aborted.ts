@@ -14,7 +14,7 @@ export function reportAbortedWork(port: PeerPort, lossKind: LossKind, name: stri
   port.reporter.report({ code: 'ERR_STOPPED', subject: name, cause, remedy, lossKind, count, isHandled })
 }
 
-/** Makes the shutdown that ended an accepted push reject, unless the push's own handler is awaiting that shutdown. */
+/** Makes the shutdown that ended an accepted push reject, unless its handler awaits it or may have finished. */
 export function addLostPush(port: PeerPort, name: string, push: object, layer: ShutdownHooks | undefined): void {
   if (port.shutdown.stopCallers.has(push) || port.shutdown.mayHaveFinished.get(push)?.() === true) return
   const cause = `shutdown lost an accepted push of ${JSON.stringify(name)}`

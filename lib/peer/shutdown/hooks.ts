@@ -61,7 +61,7 @@ export class ShutdownRegistry {
   readonly mayHaveFinished = new WeakMap<object, () => boolean>()
   /** Set by the layer that runs handlers. */
   getCurrentHandler: (() => object | undefined) | undefined
-  /** The phase of the peer's shutdown. See docs/stopping.md for a diagram. */
+  /** The phase of the peer's shutdown, which corresponds to `drainMS`, `grace` or `timeoutMS`. */
   phase: 'none' | 'drain' | 'finish' | 'leave' = 'none'
   /** Whether the peer's shutdown has a `grace`, and therefore closes the layers permanently. */
   closesLayers = false
