@@ -345,18 +345,13 @@ t.test("stop() rejects for a handler's unfinished push, but not for one that a l
   for (const [code, expected] of [
     ['module.exports = () => new Promise(() => console.log("begun"))', 'ERR_TIMEOUT'],
     ['process.on("message", () => console.log("begun"))', undefined],
-    ['process.on("message", (isLast) => isLast ? console.log("begun") : process.send(1))', 'ERR_TIMEOUT'],
   ]) {
     const a = await hosted(t)
     const work = new Dispatcher(a.peer)
     await writeFiles(a.folder, { 'apps/zoo/log.cjs': code })
     a.host.run('zoo/log')
     await work.waitFor('apps/zoo/log')
-    if (code.includes('isLast')) {
-      await work.push('apps/zoo/log', false)
-      await work.request('apps/zoo/log', false)
-    }
-    await Promise.all([once(a.host, 'output'), work.push('apps/zoo/log', true)])
+    await Promise.all([once(a.host, 'output'), work.push('apps/zoo/log')])
     await captureWarnings(async () => t.equal(await a.peer.stop({ grace: 0 }).catch((error) => error.code), expected))
   }
 })

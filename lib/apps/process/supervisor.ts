@@ -2,7 +2,6 @@ import { setLongTimeout } from '../../common/time/clock.js'
 import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
 import { getDispatcherInternals } from '../../work/dispatcher.js'
-import { IncomingCall } from '../../work/server/incoming.js'
 import { currentHandler } from '../../work/server/handler.js'
 import { JobCall } from '../../work/jobs/job-call.js'
 import type { Dispatcher, Handler, Withdraw } from '../../work/index.js'
@@ -98,8 +97,6 @@ export class AppSupervisor {
   #withdrawCallback: Withdraw | undefined
   /** Whether this peer should advertise the app's service whenever the app is up. */
   #shouldOfferService = false
-  /** Whether the app's `message` listener has ever responded to a push. */
-  #answersPushes = false
   /** Whether the app's service is advertised even though the app doesn't accept tasks yet. */
   #isAdvertisedAsStarting = false
   /** Whether the runner that preceded the current one accepted tasks. */
@@ -415,16 +412,10 @@ export class AppSupervisor {
     const handler: Handler = (input: unknown, call) => {
       const { streams, signal, deadline } = call
       const options = { streams, signal, deadline, emit: (value: unknown) => call.emit(value) }
-      const result = this.#runTask(input, options, call instanceof JobCall ? call.delivery.token : undefined)
-      const context = currentHandler()
-      if (!(context instanceof IncomingCall && context.isPush && this.#activeRunner.usesListener)) return result
-      // A listener doesn't have to respond to pushes. Unless it does, shutdown can't tell whether one has finished.
-      const { mayHaveFinished } = getDispatcherInternals(work).router.port.shutdown
-      mayHaveFinished.set(context, () => !this.#answersPushes)
-      return result.then((value) => {
-        this.#answersPushes = true
-        return value
-      })
+      // A listener doesn't have to respond to a push, so shutdown can't tell whether it has finished.
+      const context = this.#activeRunner.usesListener ? currentHandler() : undefined
+      if (context !== undefined) getDispatcherInternals(work).router.port.shutdown.unconfirmableWork.add(context)
+      return this.#runTask(input, options, call instanceof JobCall ? call.delivery.token : undefined)
     }
     this.#withdrawCallback ??= work.serve(appServiceName(this.app), handler, {
       concurrency,

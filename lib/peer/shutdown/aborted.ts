@@ -16,7 +16,7 @@ export function reportAbortedWork(port: PeerPort, lossKind: LossKind, name: stri
 
 /** Makes the shutdown that ended an accepted push reject, unless its handler awaits it or may have finished. */
 export function addLostPush(port: PeerPort, name: string, push: object, layer: ShutdownHooks | undefined): void {
-  if (port.shutdown.stopCallers.has(push) || port.shutdown.mayHaveFinished.get(push)?.() === true) return
+  if (port.shutdown.stopCallers.has(push) || port.shutdown.unconfirmableWork.has(push)) return
   const cause = `shutdown lost an accepted push of ${JSON.stringify(name)}`
   port.shutdown.addLoss({ code: 'ERR_TIMEOUT', cause, remedy: 'pass a longer grace to stop(), or use jobs' }, layer)
 }

@@ -57,8 +57,8 @@ export class ShutdownRegistry {
   readonly queues = new Set<{ close(): Promise<void> }>()
   /** The handlers that are awaiting `peer.stop()`. A plain stop doesn't wait for them in turn. */
   readonly stopCallers = new WeakSet<object>()
-  /** Tells whether a handler may have finished without saying so. Aborting such a handler isn't a known loss. */
-  readonly mayHaveFinished = new WeakMap<object, () => boolean>()
+  /** The handlers that may have finished without saying so. Aborting one isn't a known loss. */
+  readonly unconfirmableWork = new WeakSet<object>()
   /** Set by the layer that runs handlers. */
   getCurrentHandler: (() => object | undefined) | undefined
   /** The phase of the peer's shutdown, which corresponds to `drainMS`, `grace` or `timeoutMS`. */
