@@ -123,7 +123,7 @@ async function execute(
 async function end(member: Member, operations: Operation[], isKill: boolean): Promise<void> {
   live = live.filter((each) => each !== member)
   count(isKill ? 'kills' : 'graceful stops')
-  if (!isKill && member.settings.counterHandoff) count('graceful stops with counterHandoff')
+  if (!isKill && member.settings.counterHandoff !== false) count('graceful stops with counterHandoff')
   log(`round ${round}: process ${member.serial} at ${member.name} ${isKill ? 'is killed' : 'stops'}`)
   if (isKill) {
     const executing = execute(member, operations, 'run', true).catch(() => undefined)

@@ -11,9 +11,9 @@ export interface ProcessSettings {
 
 /** The settings of each of the five processes. A replacement gets those of its predecessor. */
 export const processSettings: readonly [ProcessSettings, ...ProcessSettings[]] = [
-  { directory: 'long-lived', counterHandoff: true },
-  { directory: 'reused', counterHandoff: true, compress: true },
-  { directory: 'shared', counterHandoff: true, compress: false },
-  { directory: 'shared' },
-  { counterHandoff: true, compress: true },
+  { directory: 'long-lived' },
+  { directory: 'reused', compress: true },
+  { directory: 'shared', compress: false },
+  { directory: 'shared', counterHandoff: false },
+  { compress: true },
 ]

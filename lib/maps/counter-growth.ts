@@ -25,7 +25,7 @@ const checkDelayMs = 5_000
 const warningIntervalMs = 120_000
 
 const remedy =
-  'enable counterHandoff and await joined() and stop() in every process, or raise maxSharedBytes; ' +
+  'await joined() before the first add() and stop() before exiting, or raise maxSharedBytes; ' +
   'to free the existing shares, delete or collapse the counters (see docs/shared.md)'
 
 /** The dependencies of {@link CounterGrowthMonitor}. */

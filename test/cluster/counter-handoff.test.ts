@@ -16,7 +16,7 @@ const totalOf = (peer: Telepathine) => peer.counterNames().reduce((sum, name) =>
 const processStartMs = 40
 
 async function start(peers: number, seed = 1, options: TelepathineOptions = {}): Promise<Simulation> {
-  const sim = new Simulation({ peers, seed, options: { counterHandoff: true, ...options } })
+  const sim = new Simulation({ peers, seed, options })
   await sim.run(2_000)
   return sim
 }
@@ -103,8 +103,8 @@ long('a rolling deploy adds no counter shares at a round-trip time of 400 ms', a
   t.equal(sharesOf(sim.peers[3]!), 5 * 4)
 })
 
-t.test('without counterHandoff, each replaced process leaves a counter share behind', async (t) => {
-  const deployment = new Deployment(await start(4, 1, { counterHandoff: undefined }))
+t.test('with counterHandoff: false, each replaced process leaves a counter share behind', async (t) => {
+  const deployment = new Deployment(await start(4, 1, { counterHandoff: false }))
   await deployment.serve([...deployment.sim.peers])
   await deploys['a rolling deploy']![0](deployment)
   await deployment.sim.run(50)

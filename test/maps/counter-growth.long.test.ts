@@ -1,11 +1,11 @@
 import t from 'tap'
 import { Script, scriptFile, entryPointUrl } from '../fixtures/script.js'
 
-t.test('with counterHandoff, a process that exits before joining still warns about growing shares', async (t) => {
+t.test('a process that exits before joining still warns about growing shares', async (t) => {
   const path = await scriptFile(
     t,
     `import { Telepathine } from '${entryPointUrl('telepathine')}'
-    const options = { persistShared: process.argv[2], counterHandoff: true, maxSharedBytes: 1 << 16, logger: console }
+    const options = { persistShared: process.argv[2], maxSharedBytes: 1 << 16, logger: console }
     const peer = await new Telepathine(0, [], options).start().ready()
     for (let i = 0; i < 100; i++) peer.counter('views ' + i).add()
     process.exit()`,

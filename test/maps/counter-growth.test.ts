@@ -42,22 +42,22 @@ async function restartUntilWarned(
 }
 
 for (const persistShared of [false, 'data'] as const) {
-  t.test(`the warning about leftover shares suggests counterHandoff (persistShared: ${persistShared})`, async (t) => {
-    const cluster = await start(2, { persistShared })
+  t.test(`without counterHandoff, graceful restarts cause a warning (persistShared: ${persistShared})`, async (t) => {
+    const cluster = await start(2, { persistShared, counterHandoff: false })
     t.equal(await restartUntilWarned(cluster), persistShared ? 7 : 8, 'the limit allows 26')
     t.equal(cluster.warnings.length, 2, 'one from each peer')
-    t.match(cluster.warnings[0], /counter shares use about 1\d{4} of the 65536 bytes .*enable counterHandoff/)
+    t.match(cluster.warnings[0], /counter shares use about 1\d{4} of the 65536 bytes /)
   })
 }
 
-t.test('with counterHandoff, graceful restarts cause no warning', async (t) => {
-  const cluster = await start(2, { counterHandoff: true })
+t.test('graceful restarts cause no warning', async (t) => {
+  const cluster = await start(2)
   await restartUntilWarned(cluster)
   t.strictSame(cluster.warnings, [])
 })
 
-t.test('with counterHandoff, one share per peer causes no warning, even when it is loaded from disk', async (t) => {
-  const { sim, warnings } = await start(8, { counterHandoff: true, persistShared: 'data' })
+t.test('one share per peer causes no warning, even when it is loaded from disk', async (t) => {
+  const { sim, warnings } = await start(8, { persistShared: 'data' })
   for (const peer of sim.peers) addToAll(peer, 30)
   await sim.run(checkMs)
   await sim.peers[7]!.stop()
@@ -66,8 +66,8 @@ t.test('with counterHandoff, one share per peer causes no warning, even when it 
   t.strictSame(warnings, [])
 })
 
-t.test('with counterHandoff, the unused shares left after scaling down cause no warning', async (t) => {
-  const { sim, warnings } = await start(8, { counterHandoff: true })
+t.test('the unused shares left after scaling down cause no warning', async (t) => {
+  const { sim, warnings } = await start(8)
   for (const peer of sim.peers) addToAll(peer, 30)
   for (const peer of sim.peers.slice(1)) await peer.stop()
   void sim.restart(1).joined().then(addToAll)
@@ -87,9 +87,9 @@ t.test('the shares of running peers cause a warning only once half of maxSharedB
   t.equal(warnings.length, 9)
 })
 
-t.test('with counterHandoff, peers that join together cause no warning', async (t) => {
+t.test('peers that join together cause no warning', async (t) => {
   for (let seed = 1; seed <= 10; seed++) {
-    const { sim, warnings } = await start(1, { counterHandoff: true }, seed)
+    const { sim, warnings } = await start(1, {}, seed)
     for (let i = 0; i < 8; i++) void sim.add().joined().then(addToAll)
     await sim.run(checkMs)
     t.strictSame(warnings, [])
@@ -120,19 +120,18 @@ for (const counterHandoff of [false, true]) {
   })
 }
 
-t.test('with counterHandoff, the warning points out that add() was called before joining', async (t) => {
-  const cluster = await start(2, { counterHandoff: true })
+t.test('the warning points out that add() was called before joining', async (t) => {
+  const cluster = await start(2)
   await restartUntilWarned(cluster, { addsAt: 'ready' })
   const own = cluster.warnings.filter((line) => line.includes(`${cluster.sim.peers[1]!.name}:`))
   t.match(own, [/counter shares use .*await joined\(\)/])
-  t.notMatch(cluster.warnings.join(), /enable the/)
 })
 
-t.test('with counterHandoff, the warning suggests other causes if add() was called after joining', async (t) => {
-  const cluster = await start(2, { counterHandoff: true })
+t.test('the warning suggests other causes if add() was called after joining', async (t) => {
+  const cluster = await start(2)
   await restartUntilWarned(cluster, { crashes: true })
   t.equal(cluster.warnings.length, 2)
-  for (const line of cluster.warnings) t.match(line, /counter shares use .*await joined\(\) and stop\(\).*shared\.md\)/)
+  for (const line of cluster.warnings) t.match(line, /counter shares use .*stop\(\) before exiting.*shared\.md\)/)
 })
 
 t.test('existing shares cause a warning once map data brings usage to half of maxSharedBytes', async (t) => {
@@ -145,8 +144,8 @@ t.test('existing shares cause a warning once map data brings usage to half of ma
   t.equal(warnings.length, 8)
 })
 
-t.test('with counterHandoff, a lone short-lived process logs the warning as soon as it has joined', async (t) => {
-  const { sim, warnings } = await start(1, { counterHandoff: true, persistShared: 'data' })
+t.test('a lone short-lived process logs the warning as soon as it has joined', async (t) => {
+  const { sim, warnings } = await start(1, { persistShared: 'data' })
   let runs = 0
   for (; warnings.length === 0 && runs < 12; runs++) {
     const job = sim.restart(0)
@@ -161,7 +160,7 @@ t.test('the warning is logged once, but the problem is recorded until the shares
   const peer = sim.peers[0]!
   const counted = sinon.spy(getPeerPort(peer).problems, 'recordReport')
   const count = () => counted.args.filter(([{ subject }]) => subject === 'counter shares').length
-  await restartUntilWarned({ sim, warnings })
+  await restartUntilWarned({ sim, warnings }, { crashes: true })
   await sim.run(110_000)
   t.equal(count(), 1)
   await sim.run(20_000)

@@ -65,7 +65,7 @@ t.test("exactly one peer with counterHandoff inherits a stopping peer's writer I
 })
 
 t.test('a peer reuses its writer ID after a restart if no other peer could inherit it', async (t) => {
-  const cluster = Cluster.formed(1)
+  const cluster = Cluster.formed(1, { counterHandoff: false })
   const peer = cluster.add(withOption)
   join(cluster, peer, cluster.peers[0]!)
   const id = add(peer, cluster.now)
