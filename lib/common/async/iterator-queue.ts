@@ -1,3 +1,4 @@
+import { Fifo } from './fifo.js'
 import type { Deferred } from './wait.js'
 
 /** The result that an iterator returns after its last item. */
@@ -6,7 +7,7 @@ export const iteratorEnd = { done: true, value: undefined } as const
 /** The queue behind an async iterator. It buffers items until they are read, and pending reads until items arrive. */
 export class IteratorQueue<T> {
   /** The buffered items, oldest first. The queue's owner may drop some. */
-  readonly unreadItems: T[] = []
+  readonly unreadItems = new Fifo<T>()
   isEnded = false
   readonly #readers: Omit<Deferred<IteratorResult<T>>, 'promise'>[] = []
   #error: Error | undefined
@@ -43,7 +44,7 @@ export class IteratorQueue<T> {
 
   /** Discards the buffered items and any pending error. */
   clear(): void {
-    this.unreadItems.length = 0
+    this.unreadItems.clear()
     this.#error = undefined
   }
 }

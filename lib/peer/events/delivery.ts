@@ -43,6 +43,8 @@ export class Delivery {
   /** Handlers registered with `know`, called with `(peer, value, key, expiresAt)`. */
   readonly knowHandlers = new Topics<Handler>()
   readonly beliefs: Beliefs
+  /** While a handler is being called, the size of its key or event name plus that of the encoded value. */
+  currentBytes = 0
   readonly #deps: DeliveryDeps
   /**
    * Expirations of local keys that couldn't be delivered because the peer was shutting down. They are delivered first
@@ -66,7 +68,9 @@ export class Delivery {
         if (decoded === undecodable) return
         // A `believe` or `set` call in one request can trigger handlers that other requests registered, so run them
         // outside its async context.
-        outsideRequest(() => this.#callHandlers(handlers, key, [peer, decoded, key, state.toUnixTime(deadline)]))
+        outsideRequest(() =>
+          this.#callHandlers(handlers, key, [peer, decoded, key, state.toUnixTime(deadline)], value.length),
+        )
       },
       onError: (error) => deps.announcer.report(error),
     })
@@ -111,10 +115,11 @@ export class Delivery {
     key: string,
     value: unknown,
     expiresAt: number | undefined,
+    valueBytes = 0,
     knowHandlers = this.knowHandlers.find(key),
   ): void {
     const { announcer } = this.#deps
-    this.#callHandlers(knowHandlers, key, [peer, value, key, expiresAt])
+    this.#callHandlers(knowHandlers, key, [peer, value, key, expiresAt], valueBytes)
     announcer.announce('set', peer, key, value, expiresAt)
     announcer.announceIn('set', key, peer, value, expiresAt)
   }
@@ -198,7 +203,8 @@ export class Delivery {
     const knowHandlers = this.knowHandlers.find(key)
     if (knowHandlers.length === 0 && !announcer.isHeard('set') && !announcer.isWanted('set', key)) return
     const decoded = state.decode(peer, value, stampBytes)
-    if (decoded !== undecodable) this.emitSet(peer, key, decoded, state.toUnixTime(deadline), knowHandlers)
+    if (decoded !== undecodable)
+      this.emitSet(peer, key, decoded, state.toUnixTime(deadline), value.length, knowHandlers)
   }
 
   #deliverEvent(peer: string, event: string, value: Uint8Array): void {
@@ -207,7 +213,7 @@ export class Delivery {
     if (handlers.length === 0 && !announcer.isWanted('say')) return
     const data = state.decode(peer, value, 0)
     if (data === undecodable) return
-    this.#callHandlers(handlers, event, [data, peer, event])
+    this.#callHandlers(handlers, event, [data, peer, event], value.length)
     announcer.announceIn('say', event, data, peer)
   }
 
@@ -227,9 +233,18 @@ export class Delivery {
     announcer.announceIn('peer', 'new', { name, address, port, incarnation, metadata })
   }
 
-  #callHandlers(subscriptions: readonly Subscription<Handler>[], name: string, values: readonly unknown[]): void {
+  #callHandlers(
+    subscriptions: readonly Subscription<Handler>[],
+    name: string,
+    values: readonly unknown[],
+    valueBytes: number,
+  ): void {
     const { announcer } = this.#deps
-    for (const { active, handler } of subscriptions) if (active) announcer.call(handler, name, values)
+    for (const { active, handler } of subscriptions) {
+      if (!active) continue
+      this.currentBytes = name.length + valueBytes
+      announcer.call(handler, name, values)
+    }
   }
 }
 

@@ -1,14 +1,35 @@
 import t from 'tap'
+import { setImmediate as nextTurn } from 'node:timers/promises'
+import { systemClock } from '../../../lib/common/time/clock.js'
+import type { Telepathine } from '../../../lib/index.js'
 import { Stream, type StreamOptions } from '../../../lib/peer/events/stream.js'
+import { Simulation } from '../../../simulation/index.js'
+
+const megabyte = 1 << 20
+const range = (length: number) => Array.from({ length }, (_, i) => i)
 
 function streamOf(options: StreamOptions = {}) {
-  let push: ((item: number) => void) | undefined
+  let push: ((item: number, bytes: number) => void) | undefined
   let closed = 0
-  const stream = new Stream<number>(options, (to) => {
+  const stream = new Stream<number>(options, systemClock, (to) => {
     push = to
-    return () => closed++
+    return () => {
+      push = undefined
+      closed++
+    }
   })
-  return { stream, push: (item: number) => push?.(item), closed: () => closed }
+  return { stream, push: (item: number, bytes = 1) => push?.(item, bytes), closed: () => closed }
+}
+
+/** Reads a stream to its end, and returns its items and any error. */
+async function readAll<T>(stream: Stream<T>): Promise<{ items: T[]; error?: unknown }> {
+  const items: T[] = []
+  try {
+    for await (const item of stream) items.push(item)
+    return { items }
+  } catch (error) {
+    return { items, error }
+  }
 }
 
 t.test('items arrive in order, whether they are pushed before or after next() is called', async (t) => {
@@ -31,12 +52,93 @@ t.test('items arrive in order, whether they are pushed before or after next() is
   )
 })
 
-t.test('a slow consumer loses the oldest items, and the missed property counts them', async (t) => {
-  const { stream, push } = streamOf({ buffer: 2 })
-  for (const item of [1, 2, 3, 4]) push(item)
-  t.equal(stream.missed, 2)
-  t.equal((await stream.next()).value, 3)
+t.test('a reader that keeps up gets every item of a batch, even if the batch exceeds 64 MB', async (t) => {
+  const { stream, push } = streamOf()
+  const reading = readAll(stream)
+  for (const item of range(3_000)) push(item, megabyte)
+  await nextTurn()
+  t.equal(stream.hasEnded, false)
+  stream.end()
+  t.strictSame(await reading, { items: range(3_000) })
 })
+
+t.test('a reader that falls 64 MB behind gets the buffered items and then ERR_OVERLOAD', async (t) => {
+  const { stream, push, closed } = streamOf()
+  for (const item of range(200)) {
+    push(item, megabyte)
+    await nextTurn()
+    if (item < 100) await stream.next()
+  }
+  const { items, error } = await readAll(stream)
+  t.strictSame(items, range(164).slice(100))
+  t.match(error, { code: 'ERR_OVERLOAD', message: /64 MB behind \(64 items\).*buffer option/ })
+  t.strictSame([closed(), stream.missed, (await stream.next()).done], [1, 0, true])
+})
+
+t.test('a stream that ends before its reader is found to be too slow closes once, without an error', async (t) => {
+  const { stream, push, closed } = streamOf()
+  push(1, 100 * megabyte)
+  stream.end()
+  await nextTurn()
+  t.strictSame([await readAll(stream), closed()], [{ items: [1] }, 1])
+})
+
+t.test('a stream with the buffer option has no limit in bytes', async (t) => {
+  const { stream, push } = streamOf({ buffer: 2 })
+  for (const item of [1, 2, 3]) push(item, 100 * megabyte)
+  await nextTurn()
+  stream.end()
+  t.strictSame(await readAll(stream), { items: [2, 3] })
+})
+
+/** For each kind of stream, how to open it and how to send it an item. */
+const sources: Record<
+  string,
+  [(peer: Telepathine) => Stream<unknown>, (peer: Telepathine, key: string, value: unknown) => unknown]
+> = {
+  'watch()': [(peer) => peer.watch('**'), (peer, key, value) => peer.set(key, value)],
+  'listen()': [(peer) => peer.listen('**'), (peer, key, value) => peer.say(key, value)],
+  'map.watch()': [(peer) => peer.map('m').watch(), (peer, key, value) => peer.map('m').set(key, value)],
+}
+
+for (const [name, [open, send]] of Object.entries(sources)) {
+  t.test(`${name} drops nothing from a burst`, async (t) => {
+    const sim = new Simulation({ peers: 2, seed: 1 })
+    const [sender, receiver] = sim.peers as [Telepathine, Telepathine]
+    await sim.run(2_000)
+    const reading = readAll(open(receiver))
+    for (const i of range(3_000)) send(sender, `key ${i}`, i)
+    await sim.run(2_000)
+    await receiver.stop()
+    const { items, error } = await reading
+    t.strictSame([items.length, error], [3_000, undefined])
+  })
+
+  t.test(`${name} stops buffering at 64 MB if nobody reads it`, async (t) => {
+    const sim = new Simulation({ peers: 2, seed: 1 })
+    const [sender, receiver] = sim.peers as [Telepathine, Telepathine]
+    await sim.run(2_000)
+    const stream = open(receiver)
+    for (const i of range(18)) {
+      send(sender, 'key', Buffer.alloc(4 * megabyte, i))
+      await sim.run(1_000)
+    }
+    await receiver.stop()
+    const { items, error } = await readAll(stream)
+    t.equal(items.length, 16)
+    t.match(error, { code: 'ERR_OVERLOAD' })
+  })
+}
+
+t.test(
+  'with the buffer option, a slow consumer loses the oldest items, and the missed property counts them',
+  async (t) => {
+    const { stream, push } = streamOf({ buffer: 2 })
+    for (const item of [1, 2, 3, 4]) push(item)
+    t.equal(stream.missed, 2)
+    t.equal((await stream.next()).value, 3)
+  },
+)
 
 t.test('a break statement, an abort signal and end() each close the stream exactly once', async (t) => {
   const left = streamOf()
