@@ -6,8 +6,8 @@ import { TelepathineError } from '../../common/errors.js'
 interface EarlyEvent {
   readonly name: string
   readonly data: Uint8Array
-  /** The expiry time, on the peer's clock. */
-  readonly expiresAt: number
+  /** The TTL. It starts when the peer is ready, so that a slow start can't use it up. */
+  readonly durationMs: number
   readonly forNewcomers: boolean
 }
 
@@ -43,9 +43,9 @@ export class EarlyEvents {
     this.#events.push({ ...event, data: Uint8Array.from(bytes) })
   }
 
-  /** Empties the buffer and returns the events that haven't expired. */
-  take(now: number): readonly EarlyEvent[] {
-    const events = this.#events.filter((event) => event.expiresAt > now)
+  /** Empties the buffer and returns its events. */
+  take(): readonly EarlyEvent[] {
+    const events = this.#events
     this.#events = []
     this.#bytes = 0
     return events
