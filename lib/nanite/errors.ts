@@ -1,4 +1,3 @@
-import { outsideRequest } from '../common/async/context.js'
 import { createDebug } from '../common/debug.js'
 import { type Reporter, warnUnhandledError } from '../common/warnings.js'
 import type { ErrorCode } from '../common/errors.js'
@@ -56,10 +55,6 @@ export class PeerErrorReporter {
       const remedy = 'a listener for the error event receives each one, and can push it again'
       this.#reporter.report({ code, subject, cause, remedy, lossKind: 'pushes', isHandled })
     } else if (!isHandled) warnUnhandledError(error, this.#reporter)
-    try {
-      if (isHandled) outsideRequest(() => this.#peer.emit('error', error))
-    } catch (listenerError) {
-      warnUnhandledError(toError(listenerError), this.#reporter)
-    }
+    if (isHandled) getPeerPort(this.#peer).announcer.announce('error', error)
   }
 }

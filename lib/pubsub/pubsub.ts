@@ -1,5 +1,4 @@
 import { invalidArgument } from '../common/arguments.js'
-import { outsideRequest } from '../common/async/context.js'
 import { decodeValue, encodeValue } from '../common/codec/values.js'
 import { disposable } from '../common/disposable.js'
 import { checkNoExtraArguments } from '../common/extra-arguments.js'
@@ -60,7 +59,7 @@ function createPubSub(port: PeerPort): PubSub {
   const gapListeners = new Set<() => void>()
   const tracker = new PublishTracker(port)
   const call = (listener: Listener, name: string, ...values: unknown[]): void =>
-    outsideRequest(() => port.announcer.call(listener, name, values))
+    port.announcer.call(listener, name, values)
   watchGaps(port, () => {
     for (const listener of Array.from(gapListeners)) if (gapListeners.has(listener)) listener()
   })

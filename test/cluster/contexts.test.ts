@@ -11,6 +11,7 @@ import { defineEntity, Entities } from '../../lib/entities/index.js'
 import { FileInput, FileOutput } from '../../lib/files/index.js'
 import { Telepathine } from '../../lib/index.js'
 import { getPeerPort } from '../../lib/peer/port.js'
+import { pubsub } from '../../lib/pubsub/index.js'
 import { Dispatcher, openQueue } from '../../lib/work/index.js'
 import { hosted, writeFiles } from '../apps/fixtures/hosts.js'
 import { on, serve } from '../netcluster/fixtures/channels.js'
@@ -30,6 +31,15 @@ class Sightings {
     return () => {
       this.#missing.delete(name)
       if (tenant.getStore() !== undefined) this.leaks.push(`${name} ran as ${tenant.getStore()}`)
+    }
+  }
+
+  /** Like `of`, but the callback then enters a store, which no other callback may see. */
+  entering(name: string): () => void {
+    const see = this.of(name)
+    return () => {
+      see()
+      tenant.enterWith(name)
     }
   }
 
@@ -76,6 +86,68 @@ t.test('listeners do not inherit the async context of the request that started t
   tenant.run('believer', () => a.believe('key', seen.of('believe')))
   await tenant.run('stopper', () => b.stop())
   await seen.check(t)
+})
+
+t.test('a listener does not inherit a store that an earlier listener entered', async (t) => {
+  const seen = new Sightings()
+  const a = new Telepathine(0)
+  t.teardown(() => a.stop())
+  for (const order of ['first', 'second']) {
+    const listener = (name: string) => seen.entering(`${order} ${name}`)
+    for (const event of ['start', 'stop', 'error', 'peer:new', 'peer:*', 'set', 'set:key', 'say:event', 'say:**'])
+      a.on(event, listener(event))
+    a.on('say:event', listener('deferred listener'), { nextTick: true })
+    a.onAny(listener('onAny'))
+    a.hear('event', listener('hear'))
+    a.hear('*', listener('wildcard hear'))
+    a.know('key', listener('know'))
+    a.believe('key', listener('believe'))
+    a.map('m').on('change', listener('map'))
+    a.counter('c').on('change', listener('counter'))
+    a.presence('p').on('join', listener('presence'))
+    pubsub(a).subscribe('event', listener('subscriber'))
+    pubsub(a).onGap(listener('onGap'))
+  }
+  const ran = { error: 0, hear: 0 }
+  a.on('error', () => ran.error++)
+  a.hear('event', () => ran.hear++)
+  a.hear('fail', () => {
+    tenant.enterWith('failing handler')
+    throw new Error('failed')
+  })
+  await a.start().joined()
+  const b = await started(t, a.name)
+  for (const n of [1, 2]) {
+    b.say('event', n)
+    b.set('key', n)
+    b.map('m').set(`key ${n}`, n)
+    b.counter('c').add()
+    b.presence('p').track(`user ${n}`)
+  }
+  await pubsub(a).publish('event')
+  b.say('fail')
+  await until(() => ran.error === 1 && ran.hear === 2 && a.presence('p').size === 2 && a.counter('c').value === 2)
+  await a.stop()
+  await seen.check(t)
+})
+
+t.test("an error listener does not inherit a store from a dispatcher's failed code or another listener", async (t) => {
+  const seen = new Sightings()
+  const peer = await started(t)
+  const queue = await openQueue('memory:')
+  t.teardown(() => queue.close())
+  for (const name of ['first', 'second']) peer.on('error', seen.entering(name))
+  new Dispatcher(peer, { queue }).lead('task', () => Promise.reject(new Error('failed')))
+  await seen.check(t)
+})
+
+t.test("emit() calls listeners in its caller's async context, as in Node.js", async (t) => {
+  const peer = new Telepathine(0)
+  const stores = [undefined, { async: true }].map(
+    (options) => new Promise((resolve) => peer.on('local', () => resolve(tenant.getStore()), options)),
+  )
+  tenant.run('red', () => peer.emit('local'))
+  t.strictSame(await Promise.all(stores), ['red', 'red'])
 })
 
 for (const options of [{}, { network: 'a key that only this test uses, 5f3a9c' }]) {
@@ -155,16 +227,19 @@ t.test("peer.after() keeps its caller's async context, but internal timers and s
   await seen.check(t)
 })
 
-t.test('file sharing listeners do not inherit the async context of the request that started the sharing', async (t) => {
+t.test('file sharing listeners do not inherit the async context of a request or of an earlier event', async (t) => {
   const seen = new Sightings()
   const a = await started(t)
   const b = await started(t, a.name)
   const [from, to] = [await folder(t), await folder(t)]
-  await writeFile(join(from, 'file'), 'text')
+  const names = ['first', 'second', 'third']
+  for (const name of names) await writeFile(join(from, name), 'text')
+  let written = 0
   const shares = tenant.run('red', () => [
-    new FileInput(a, from).on('shared', seen.of('shared')),
-    new FileOutput(b, to).on('written', seen.of('written')),
+    new FileInput(a, from).on('shared', seen.entering('shared')),
+    new FileOutput(b, to).on('written', seen.entering('written')).on('written', () => written++),
   ])
+  await until(() => written === names.length)
   await seen.check(t)
   for (const share of shares) await share.close()
 })

@@ -23,9 +23,14 @@ const resourcePoolSize = 32
  * would otherwise see that request's tenant, trace or transaction.
  */
 export function outsideRequest<R>(run: () => R): R {
+  return takeEmptyContext().runInAsyncScope(run)
+}
+
+/** Returns the context that {@link outsideRequest} would use, for a hot path that avoids creating a closure. */
+export function takeEmptyContext(): AsyncResource {
   // Each run gets its own resource, or a store set by `enterWith` would leak into later runs.
   if (resourcePool.length === 0) rootResource.runInAsyncScope(refillResourcePool)
-  return (resourcePool.pop() as AsyncResource).runInAsyncScope(run)
+  return resourcePool.pop() as AsyncResource
 }
 
 function refillResourcePool(): void {

@@ -1,5 +1,4 @@
 import type { RejectionCode } from '../../common/pure/rejection-code.js'
-import { outsideRequest } from '../../common/async/context.js'
 import { type BackpressureMessage, channels } from '../../diagnostics.js'
 import type { Clock } from '../../common/time/clock.js'
 import type { Reporter } from '../../common/warnings.js'
@@ -66,11 +65,7 @@ export class Delivery {
       onAdopted: (handlers, peer, key, value, deadline) => {
         const decoded = state.decode(peer, value, stampBytes)
         if (decoded === undecodable) return
-        // A `believe` or `set` call in one request can trigger handlers that other requests registered, so run them
-        // outside its async context.
-        outsideRequest(() =>
-          this.#callHandlers(handlers, key, [peer, decoded, key, state.toUnixTime(deadline)], value.length),
-        )
+        this.#callHandlers(handlers, key, [peer, decoded, key, state.toUnixTime(deadline)], value.length)
       },
       onError: (error) => deps.announcer.report(error),
     })

@@ -18,7 +18,6 @@ import { cancelledMessage, type JobCall } from './job-call.js'
 import type { JobStorage } from './job-storage.js'
 import { toErrorRecord } from '../wire/error-record.js'
 import { isInvalidInput } from '../server/validation.js'
-import { outsideRequest } from '../../common/async/context.js'
 import { TelepathineError } from '../../common/errors.js'
 import { errorReason, toError } from '../../common/thrown.js'
 import type { FailedJob } from '../../peer/types.js'
@@ -214,7 +213,7 @@ export class JobSettlement {
     details: Omit<FailedJob, 'name' | 'token'>,
   ): boolean {
     const job: FailedJob = { name, token, ...details }
-    return outsideRequest(() => this.#port.announcer.announceIn('job', event, job))
+    return this.#port.announcer.announceIn('job', event, job)
   }
 
   #requeue(delivery: Delivery, delayMs: number, attempt: AttemptCounting): Promise<void> {
