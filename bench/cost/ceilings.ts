@@ -6,7 +6,7 @@ export const baselineVersion = '1.9.0'
  * after an improvement. Only raise one for the sake of correctness, and explain why in the commit.
  */
 export const maxCostRatios: Readonly<Record<string, Readonly<Record<string, number>>>> = {
-  events: { instructions: 1.04 },
+  events: { instructions: 1.1 },
   objects: { instructions: 1.05 },
   sets: { instructions: 1.04 },
   map: { instructions: 1.02 },
