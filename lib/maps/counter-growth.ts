@@ -4,7 +4,7 @@ import type { Reporter } from '../common/warnings.js'
 import { entryOverheadBytes } from '../gossip/config.js'
 import type { Gossip } from '../gossip/gossip.js'
 import type { Table } from '../gossip/tables/table.js'
-import { maxShares } from './counter-totals.js'
+import { type CounterTotals, maxShares } from './counter-totals.js'
 
 /** The approximate size of one counter share, in bytes, as counted toward `maxSharedBytes`. */
 const estimatedShareBytes = entryOverheadBytes + 24
@@ -43,6 +43,7 @@ export class CounterGrowthMonitor {
   /** Whether there are so many shares that a warning might be needed. */
   isCheckDue = false
   readonly #deps: CounterGrowthMonitorDeps
+  readonly #totals: CounterTotals
   #shareCount = 0
   /** At index `n`, the number of counters that have more than `n` shares. */
   readonly #countersWithMoreShares: number[] = []
@@ -58,13 +59,14 @@ export class CounterGrowthMonitor {
   #cancelTimer: (() => void) | undefined
   #warnedAt = -Infinity
 
-  constructor(deps: CounterGrowthMonitorDeps) {
+  constructor(deps: CounterGrowthMonitorDeps, totals: CounterTotals) {
     this.#deps = deps
+    this.#totals = totals
   }
 
   /** Called when a counter has gained a share. */
   handleShareAdded(counter: Table): void {
-    const { size } = counter
+    const size = this.#totals.countShares(counter)
     this.#shareCount++
     this.#countersWithMoreShares[size - 1] = (this.#countersWithMoreShares[size - 1] ?? 0) + 1
     if (size >= maxShares / 2) this.#oversizedCounter = counter
@@ -75,9 +77,10 @@ export class CounterGrowthMonitor {
 
   /** Called when a counter has lost a share. */
   handleShareRemoved(counter: Table): void {
+    const size = this.#totals.countShares(counter)
     this.#shareCount--
-    ;(this.#countersWithMoreShares[counter.size] as number)--
-    if (counter === this.#oversizedCounter && counter.size < maxShares / 2) this.#oversizedCounter = undefined
+    ;(this.#countersWithMoreShares[size] as number)--
+    if (counter === this.#oversizedCounter && size < maxShares / 2) this.#oversizedCounter = undefined
   }
 
   /**
@@ -121,7 +124,7 @@ export class CounterGrowthMonitor {
   #describeUsage({ view, tables, lastWrites, writerIds }: Gossip): string | undefined {
     if (this.#oversizedCounter !== undefined) {
       return (
-        `the counter ${describeValue(this.#oversizedCounter.name)} has ${this.#oversizedCounter.size} of at ` +
+        `the counter ${describeValue(this.#oversizedCounter.name)} has ${this.#totals.countShares(this.#oversizedCounter)} of at ` +
         `most ${maxShares} shares`
       )
     }

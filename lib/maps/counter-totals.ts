@@ -1,5 +1,6 @@
 import { decodeValue } from '../common/codec/values.js'
 import { thresholdHits, thresholds } from '../common/pure/thresholds.js'
+import { compareOffset, isOffsetKey, isResettable, offsetKeyOf, writerIdOf } from '../gossip/tables/counter-reset.js'
 import { recordHeaderBytes } from '../gossip/tables/record.js'
 import { State, type Table } from '../gossip/tables/table.js'
 import type { RecordRange } from '../gossip/tables/winner.js'
@@ -21,22 +22,40 @@ export const maxShares = 100_000
  */
 export class CounterTotals {
   readonly #runningSums = new WeakMap<Table, ExactSum>()
+  /** For the counters that have offsets (see `counter-reset.ts`), what each adds to the total, by writer ID. */
+  readonly #offsets = new WeakMap<Table, Map<string, number>>()
 
   /**
-   * Updates a counter's running sum after a share has been set or deleted. `previous` is the share's encoded value
-   * before the change, if it had one.
+   * Updates a counter's total after an entry has been set or deleted, and returns the kind of that entry. `previous` is
+   * its encoded value before the change, if it had one.
    */
-  handleShareChange(table: Table, row: number, previous: RecordRange | undefined): void {
+  handleChange(table: Table, row: number, previous: RecordRange | undefined): 'share' | 'offset' {
+    const isOffset = isOffsetRow(table, row)
     const sum = this.#runningSums.get(table)
-    if (sum === undefined) {
-      // Start a running sum once the table has too many entries to scan on each read. That includes the tombstones of
-      // deleted shares.
-      if (table.rowCount <= thresholds.maxSummedShares) return
+    if (isOffset || this.#offsets.has(table)) this.#updateOffset(table, writerIdOf(table.keyAt(row)), sum)
+    if (sum !== undefined && !isOffset) {
+      if (previous !== undefined) sum.add(-decodeShare(previous.source.subarray(previous.start, previous.end)))
+      sum.add(shareAt(table, row))
+    } else if (sum === undefined && table.rowCount > thresholds.maxSummedShares) {
+      // The table has too many entries to scan on each read. That includes the tombstones of deleted shares.
       thresholdHits.maxSummedShares++
-      return void this.#runningSums.set(table, sumShares(table))
+      this.#runningSums.set(table, this.#sum(table))
     }
-    if (previous !== undefined) sum.add(-decodeShare(previous.source.subarray(previous.start, previous.end)))
-    sum.add(shareAt(table, row))
+    return isOffset ? 'offset' : 'share'
+  }
+
+  #updateOffset(table: Table, writerId: string, sum: ExactSum | undefined): void {
+    const offsets = this.#offsets.get(table) ?? new Map<string, number>()
+    const [previous = 0, amount] = [offsets.get(writerId), getOffset(table, writerId)]
+    if (previous !== (amount ?? 0)) sum?.add(-previous).add(amount ?? 0)
+    if (amount === undefined) offsets.delete(writerId)
+    else offsets.set(writerId, amount)
+    if (offsets.size === 0) this.#offsets.delete(table)
+    else this.#offsets.set(table, offsets)
+  }
+
+  countShares(table: Table): number {
+    return table.size - (this.#offsets.get(table)?.size ?? 0)
   }
 
   /**
@@ -44,20 +63,35 @@ export class CounterTotals {
    * overflow when they are combined.
    */
   get(table: Table): number {
-    const { value } = this.#runningSums.get(table) ?? sumShares(table)
+    const { value } = this.#runningSums.get(table) ?? this.#sum(table)
     return Math.max(-Number.MAX_VALUE, Math.min(Number.MAX_VALUE, value))
   }
 
   /** Whether a counter's value would still be finite if one of its shares changed from `replaced` to `share`. */
   staysFinite(table: Table, replaced: number, share: number): boolean {
-    return Number.isFinite((this.#runningSums.get(table)?.copy() ?? sumShares(table)).add(-replaced).add(share).value)
+    return Number.isFinite((this.#runningSums.get(table)?.copy() ?? this.#sum(table)).add(-replaced).add(share).value)
+  }
+
+  #sum(table: Table): ExactSum {
+    const offsets = this.#offsets.get(table)
+    const sum = new ExactSum().add(0)
+    for (const row of table.rows()) if (offsets === undefined || !isOffsetRow(table, row)) sum.add(shareAt(table, row))
+    if (offsets !== undefined) for (const amount of offsets.values()) sum.add(amount)
+    return sum
   }
 }
 
-function sumShares(table: Table): ExactSum {
-  const sum = new ExactSum().add(0)
-  for (const row of table.rows()) sum.add(shareAt(table, row))
-  return sum
+function isOffsetRow(table: Table, row: number): boolean {
+  return !isResettable(table, row) && isOffsetKey(table.keyAt(row))
+}
+
+/** Returns what a writer's offset adds to the total, given the share that has arrived, or undefined if it has none. */
+function getOffset(table: Table, writerId: string): number | undefined {
+  const [offsetRow, shareRow] = [table.find(offsetKeyOf(writerId)), table.find(writerId)]
+  if (offsetRow < 0 || table.stateAt(offsetRow) !== State.value) return undefined
+  if (shareRow < 0 || table.stateAt(shareRow) !== State.value) return 0
+  const effect = compareOffset(table, offsetRow, shareRow)
+  return effect === 'applies' ? shareAt(table, offsetRow) : effect === 'covers' ? -shareAt(table, shareRow) : 0
 }
 
 /** Returns the share stored in a table row. Returns 0 if the share was deleted, or if `row` is -1 (not found). */

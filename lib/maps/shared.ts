@@ -4,7 +4,7 @@ import type { Notice } from '../gossip/effects.js'
 import { recordHeaderBytes, readTimestamp } from '../gossip/tables/record.js'
 import type { TableStore } from '../gossip/tables/store.js'
 import type { Table } from '../gossip/tables/table.js'
-import { beliefTombstoneTtlMs } from '../peer/beliefs.js'
+import { getBeliefTombstoneTtlMs } from '../peer/beliefs.js'
 import type { PeerObserver } from '../peer/port.js'
 import type { DecodedEntry } from '../peer/state.js'
 import { Counter } from './counter.js'
@@ -189,7 +189,12 @@ export class SharedRegistry implements PeerObserver {
    */
   recordBeliefDeletion(key: string, timestamp: number): void {
     try {
-      this.tables.deleteAfterTimestamp(this.#beliefDeletions, key, beliefTombstoneTtlMs, timestamp)
+      this.tables.deleteAfterTimestamp(
+        this.#beliefDeletions,
+        key,
+        getBeliefTombstoneTtlMs(this.tables.peer.gossip),
+        timestamp,
+      )
     } catch (error) {
       this.tables.peer.announcer.report(error)
     }

@@ -6,11 +6,14 @@ import type { Clock } from '../common/time/clock.js'
 import type { Reporter } from '../common/warnings.js'
 import { storedKey, userKey } from './names.js'
 import { readTimestamp } from '../gossip/tables/record.js'
+import { longTombstoneTtlMs, shortTombstoneTtlMs } from '../gossip/tables/tombstone-ttl.js'
 import { isLater, isSameValue, stampBytes } from './hybrid-logical-clock.js'
 import { compilePattern, Topics, type Subscription } from './events/topics.js'
 
-/** How long the deletion of a key that is shared through `believe` is remembered. */
-export const beliefTombstoneTtlMs = 24 * 3_600_000
+/** How long the deletion of a key that is shared through `believe` is remembered, if it is written now. */
+export function getBeliefTombstoneTtlMs({ tables }: Gossip): number {
+  return tables.hasRoomForLongTombstone(tables.open('B', '')) ? longTombstoneTtlMs : shortTombstoneTtlMs
+}
 
 /** The user's handler, called with `(peer, value, key, expiresAt)`. */
 type BelieveHandler = (...values: never[]) => unknown
@@ -176,10 +179,12 @@ export class Beliefs {
   onPeerReturned(peer: string, apartMs: number): void {
     if (this.#topics.isEmpty) return
     this.#scheduleAdoption(this.#believedKeys([peer]))
-    if (apartMs <= beliefTombstoneTtlMs) return
+    const ttlMs = getBeliefTombstoneTtlMs(this.#deps.gossip)
+    if (apartMs <= ttlMs) return
     const [{ name }, hours] = [this.#deps.gossip.view, Math.floor(apartMs / 3_600_000)]
     const effect =
-      'believed keys that were deleted in the meantime can reappear, because deletions are kept for only 24 hours'
+      'believed keys that were deleted in the meantime can reappear, ' +
+      `because deletions are kept for only ${ttlMs / 3_600_000} hours`
     this.#deps.reporter.report({
       code: 'ERR_PEER_LOST',
       subject: `${name} apart ${hours}`,

@@ -1,5 +1,5 @@
 import type { BorrowedBytes } from '../common/pure/borrowed.js'
-import { writeTimestamp, readTimestamp } from '../gossip/tables/record.js'
+import { writeTimestamp, readTimestamp, ticksPerMs } from '../gossip/tables/record.js'
 
 /**
  * Every value starts with a timestamp (its stamp) from a hybrid logical clock. That clock follows the wall clock, but
@@ -11,11 +11,6 @@ import { writeTimestamp, readTimestamp } from '../gossip/tables/record.js'
 /** Size of a timestamp in bytes. It is a 53-bit big-endian integer. */
 export const stampBytes = 7
 
-/**
- * Clock ticks per millisecond. This many values can be stamped each millisecond without running ahead of the wall
- * clock.
- */
-const ticksPerMs = 1_024
 /**
  * The maximum clock skew. Remote timestamps that are more than 24 hours ahead of the wall clock don't advance this
  * clock, so that one machine with a wrong time can't affect every peer.

@@ -1,66 +1,6 @@
-import t, { type Test } from 'tap'
+import t from 'tap'
 import { Simulation } from '../../simulation/index.js'
-import { until } from '../fixtures/until.js'
-import { Disks, fill } from '../maps/fixtures/persistent.js'
-
-/** Starts two peers that share a directory, and a third that deletes a key and sets its default 25 s later. */
-async function setDefaultAfterDeletion(t: Test, deletionMS: number) {
-  const disks = new Disks(t)
-  const first = await disks.start('shared')
-  const peers = [first, await disks.start('shared', [first]), await disks.start('own', [first])] as const
-  const maps = peers.map((peer) => peer.map('settings', { deletionMS }))
-  const allHave = (value: unknown) => until(() => maps.every((map) => map.get('mode') === value))
-  const own = peers[2].map('settings')
-  own.set('mode', 'night')
-  await allHave('night')
-  own.delete('mode')
-  await allHave(undefined)
-  await Promise.all(peers.map((peer) => peer.flushShared()))
-  disks.pass(25_000, ...peers)
-  own.setDefault('mode', 'day')
-  t.equal(own.get('mode'), 'day', 'the default is set')
-  return { allHave }
-}
-
-t.test('known issue: Lost default', async (t) => {
-  await t.test('with a deletionMS of 10 s', async (t) => {
-    const { allHave } = await setDefaultAfterDeletion(t, 10_000)
-    await t.resolves(allHave(undefined), 'a tombstone from the shared directory removes the default')
-  })
-  await t.test('with a deletionMS of 10 minutes', async (t) => {
-    const { allHave } = await setDefaultAfterDeletion(t, 600_000)
-    await t.resolves(allHave('day'), 'the default reaches all peers')
-  })
-})
-
-/** Replaces a peer with another in the same directory, which clears a map. Returns the map's size after a restart. */
-async function clearAfterDeploy(disks: Disks, disk: string, maxSharedBytes: number, waitMinutes = 0) {
-  const old = await disks.start(disk, [], { maxSharedBytes })
-  fill(old, 500, 10)
-  const next = await disks.start(disk, [old], { maxSharedBytes })
-  await old.stop()
-  for (let minute = 0; minute < waitMinutes; minute++) {
-    // Skipping time doesn't fire the timer for an idle peer's save, which is what looks for abandoned files.
-    disks.pass(60_001, next)
-    next.counter('c').add()
-    await next.flushShared()
-  }
-  const cleared = next.map('m').size
-  next.map('m').clear()
-  await next.stop()
-  return { cleared, returned: (await disks.start(disk, [], { maxSharedBytes })).map('m').size }
-}
-
-t.test('known issue: Deleted keys return', async (t) => {
-  const disks = new Disks(t)
-  const { cleared, returned } = await clearAfterDeploy(disks, 'a', 1 << 16)
-  t.equal(cleared, 500)
-  t.ok(returned > 0, "the old process's file restores the keys whose tombstones were evicted")
-
-  const none = { cleared: 500, returned: 0 }
-  t.strictSame(await clearAfterDeploy(disks, 'b', 1 << 20), none, 'they stay deleted with a higher maxSharedBytes')
-  t.strictSame(await clearAfterDeploy(disks, 'c', 1 << 16, 6), none, 'they stay deleted six minutes after the deploy')
-})
+import { fill } from '../maps/fixtures/persistent.js'
 
 /**
  * Restarts three peers, and interrupts the first while it sends its 1,000 saved keys. Returns what the second peer has

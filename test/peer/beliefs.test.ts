@@ -239,10 +239,10 @@ t.test('stop() interrupts believe() while it is adopting keys, and the rest are 
   await world.stop()
 })
 
-long('a deletion survives a partition of under 24 hours, but a longer one undoes it with a warning', async (t) => {
+long('a deletion survives a partition of under 30 days, but a longer one undoes it with a warning', async (t) => {
   for (const [hours, value, count] of [
-    [23, undefined, 0],
-    [25, 'day', 2],
+    [29 * 24, undefined, 0],
+    [31 * 24, 'day', 2],
   ] as const) {
     for (const isAsleep of [false, true]) {
       const sim = new Simulation({ peers: 2, options: { heartbeatIntervalMS: 60_000, gossipIntervalMS: 120_000 } })
@@ -262,24 +262,24 @@ long('a deletion survives a partition of under 24 hours, but a longer one undoes
         await sim.run(300_000)
       })
       t.strictSame([a.get('mode'), b.get('mode')], [value, value], `${hours} hours`)
-      t.equal(warnings.filter((text) => text.includes('deletions are kept for only 24 hours')).length, count)
+      t.equal(warnings.filter((text) => text.includes('deletions are kept for only 720 hours')).length, count)
     }
   }
 })
 
-t.test('a peer that uses believe() warns after 25 hours offline, and gets no duplicate events', async (t) => {
+long('a peer that uses believe() warns after 31 days offline, and gets no duplicate events', async (t) => {
   const sim = new Simulation({ peers: 2, options: { heartbeatIntervalMS: 60_000, gossipIntervalMS: 120_000 } })
   const [a, b] = sim.peers as [Telepathine, Telepathine]
   b.believe('mode')
   await sim.run(1_000)
-  a.say('heard', 1, 30 * 3_600_000)
+  a.say('heard', 1, 800 * 3_600_000)
   await sim.run(1_000)
   await b.stop()
-  sim.pause(0, 25 * 3_600_000)
-  await sim.run(25 * 3_600_000 + 1)
+  sim.pause(0, 744 * 3_600_000)
+  await sim.run(744 * 3_600_000 + 1)
   a.say('new')
   const warnings = await captureWarnings(() => sim.run(b.start() && 5_000))
-  t.match(warnings, [/for 25 hours: believed keys/])
+  t.match(warnings, [/for 744 hours: believed keys/])
   t.strictSame(sim.violations, [])
 })
 

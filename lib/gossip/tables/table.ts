@@ -15,10 +15,8 @@ import { SmallTableKeys, type RowPool } from './small-table-keys.js'
 import { createExpiryDeletion, RecordFlag, readFlags, hashTimestamp, readTimestamp } from './record.js'
 import { cell, RowColumns } from './row-columns.js'
 import { mixSigned, type Checksums } from './checksums.js'
+import { shortTombstoneTtlMs } from './tombstone-ttl.js'
 import { compareWrites, type ComparableWrite, type RecordRange } from './winner.js'
-
-/** How long deletions are kept by default. */
-const defaultTombstoneTtlMs = 24 * 3_600_000
 
 /**
  * The state of a table entry: a value, or one of two kinds of tombstone. A value whose TTL has passed normally becomes
@@ -65,6 +63,10 @@ export interface TableDeps {
   readonly checksums: Checksums
   /** Size of all entries, by state. */
   readonly bytes: [number, number, number]
+  /** The part of `bytes[State.deleted]` that belongs to counters. */
+  counterDeletionBytes: number
+  /** Raises the TTL of a deletion to the minimum that currently applies. */
+  withMinDeletionMs(ms: number): number
   /** Called when a row gets a new write. `former` is the replaced record, if that was a value. */
   changed(table: Table, row: number, former: RecordRange | undefined): void
 }
@@ -88,9 +90,9 @@ export class Table implements TimerOwner {
   changes = 0
   /**
    * How long the tombstone of an expired key is kept, in milliseconds. The same period applies to keys that this peer
-   * deletes, unless `persistShared` extends it.
+   * deletes, unless `SharedTables` extends it.
    */
-  deletionMs = defaultTombstoneTtlMs
+  deletionMs = shortTombstoneTtlMs
   /** Whether the store keeps the table when it is empty. */
   isPermanent = false
   /** The highest timestamp of any deletion that the table no longer remembers. Later writes must have a higher one. */
@@ -115,6 +117,11 @@ export class Table implements TimerOwner {
     this.#columns = deps.pool
   }
 
+  /** The letter for the table's kind; see `TableKind`. */
+  get kind(): string {
+    return this.prefix.charAt(1)
+  }
+
   get name(): string {
     return this.prefix.slice(2, -1)
   }
@@ -124,7 +131,7 @@ export class Table implements TimerOwner {
    * adopted with `believe`.
    */
   get #treatsDeletionsAsValues(): boolean {
-    return this.prefix[1] === 'B'
+    return this.kind === 'B'
   }
 
   /** Number of values and deletions. */
@@ -220,6 +227,11 @@ export class Table implements TimerOwner {
     return readTimestamp(scratchEntry.chunk?.bytes as Uint8Array, scratchEntry.offset)
   }
 
+  flagsAt(row: number): number {
+    this.#columns.heap.pointToValue(scratchEntry, row)
+    return readFlags(scratchEntry.chunk?.bytes as Uint8Array, scratchEntry.offset)
+  }
+
   /** The number of bytes that a row counts toward the size limits. */
   bytesAt(row: number): number {
     this.#columns.heap.pointToValue(scratchEntry, row)
@@ -290,7 +302,7 @@ export class Table implements TimerOwner {
   #toExpiryDeletion(write: Write): Write {
     const source = createExpiryDeletion(write.source, write.start)
     const isExpiry = (readFlags(write.source, write.start) & RecordFlag.keepsTombstone) === 0
-    const deadline = write.deadline + this.deletionMs
+    const deadline = write.deadline + (isExpiry ? this.deletionMs : this.#deps.withMinDeletionMs(this.deletionMs))
     return { ...write, source, start: 0, end: source.length, proof: undefined, deadline, isExpiry }
   }
 
@@ -306,7 +318,7 @@ export class Table implements TimerOwner {
   /** Stores a write in an empty row, and updates the checksums, sizes and timers. */
   #storeInRow(row: number, write: Write, keyHash: number): void {
     const { source, start, end, proof, deadline } = write
-    const { authors, expiry, isSigned, checksums, bytes } = this.#deps
+    const { authors, expiry, isSigned, checksums } = this.#deps
     const state = this.#getStateOfWrite(write)
     const fingerprint = mixSigned((hashTimestamp(source, start, keyHash) ^ write.author.hash) + end - start)
     const cells = this.#columns.cells
@@ -314,7 +326,7 @@ export class Table implements TimerOwner {
     cells.set(cell.count * row + cell.keyHash, keyHash)
     cells.set(cell.count * row + cell.fingerprint, fingerprint)
     checksums.update(keyHash, fingerprint, state !== State.value, 1)
-    bytes[state] += entryOverheadBytes + write.keyEnd - write.keyStart + end - start
+    this.#countBytes(state, entryOverheadBytes + write.keyEnd - write.keyStart + end - start)
     if (state === State.value) this.size++
     if (isSigned) {
       const stored = appendProof(source, start, end, proof)
@@ -327,6 +339,11 @@ export class Table implements TimerOwner {
     checkAfterChange(this)
   }
 
+  #countBytes(state: State, bytes: number): void {
+    this.#deps.bytes[state] += bytes
+    if (state === State.deleted && this.kind === 'C') this.#deps.counterDeletionBytes += bytes
+  }
+
   #scheduleSweep(deadline: number): void {
     this.sweepAt = Math.min(this.sweepAt, deadline)
     this.#nextSweepAt = Math.min(this.#nextSweepAt, deadline)
@@ -335,7 +352,7 @@ export class Table implements TimerOwner {
   #releaseRow(row: number): void {
     const state = this.stateAt(row)
     this.#deps.checksums.update(this.keyHashAt(row), this.fingerprintAt(row), state !== State.value, -1)
-    this.#deps.bytes[state] -= this.bytesAt(row)
+    this.#countBytes(state, -this.bytesAt(row))
     if (state === State.value) this.size--
     this.#deps.authors.release(this.#columns.cells.at(cell.count * row + cell.kind) >>> 2)
     this.#columns.heap.release(row)
@@ -374,12 +391,12 @@ export class Table implements TimerOwner {
     this.#deps.changed(this, row, former)
   }
 
-  /** Removes the deletions that have expired, and those that `shouldRemove` selects. Sweeps must not overlap. */
-  *sweep(now: number, shouldRemove: (row: number) => boolean = () => false): Steps {
+  /** Removes the tombstones that `shouldRemove` selects. Sweeps must not overlap. */
+  *sweep(shouldRemove: (row: number) => boolean): Steps {
     this.#nextSweepAt = Infinity
     for (const row of this.rows()) {
       const isDeletion = this.stateAt(row) !== State.value
-      const isRemoved = isDeletion && (this.deadlineAt(row) <= now || shouldRemove(row))
+      const isRemoved = isDeletion && shouldRemove(row)
       if (isRemoved) this.#remove(row)
       else if (isDeletion) this.#scheduleSweep(this.deadlineAt(row))
       if (isRemoved || shouldYieldAfterRow(row)) yield

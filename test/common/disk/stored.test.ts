@@ -109,3 +109,16 @@ t.test('persistShared data in format 1 is loaded with its values, writers, expir
   t.strictSame(changes.get('expiring'), ['127.0.0.1:21902', Date.UTC(2100, 0, 1)])
   t.strictSame(disks.warnings, [])
 })
+
+t.test('a saved counter deletion removes exactly what it saw from the shares in another file', async (t) => {
+  const disks = new Disks(t)
+  for (const name of ['writer', 'deleter'])
+    await cp(join(writtenShared, 'counter-resets', name), disks.path('a'), { recursive: true })
+  disks.wallErrorMs = Date.UTC(2027, 0, 10) - Date.now()
+  for (const run of ['merged', 'saved again']) {
+    const peer = await disks.start()
+    const totals = ['raced', 'deleted', 'reused'].map((name) => peer.counter(name).value)
+    t.strictSame(totals, [2, 0, 3], run)
+    await peer.stop()
+  }
+})

@@ -40,7 +40,13 @@ t.test('a pull does not extend table record retention if a per-peer key or an ev
 t.test('a lagging reader extends the retention of table records', async (t) => {
   const log = { maxVersion: 5, tableRecordBytes: 1e6, laggedAt: -Infinity, dropTableRecords: () => [].values() }
   const memberList = { self: { log: {} }, getById: () => ({ log }) }
-  const store = { slices: new Slices(), isExpiring: () => false, tick() {}, enforceBudgets() {} }
+  const store = {
+    slices: new Slices(),
+    isDirectoryShared: false,
+    isExpiring: () => false,
+    tick() {},
+    enforceBudgets() {},
+  }
   const tables = new TableReplication({ store, memberList, config: {}, broadcast: { sentVersion: 0 } } as never, 1)
   tables.onRecordLogged(log as never, 0)
   for (let now = 500; now <= 2_000; now += 500) tables.tick(now)

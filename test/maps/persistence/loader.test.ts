@@ -120,8 +120,8 @@ for (const merger of ['the running peer', 'a starting peer']) {
     }
     await work(179_000)
     t.strictSame([contentOf(next), disks.files().length], [{}, 1])
-    await work(20_000)
-    t.strictSame(next.mapNames(), [], 'the tombstones are forgotten once the directory is no longer shared')
+    await work(450_000)
+    t.strictSame(next.mapNames(), [], 'the tombstones are forgotten after ten minutes')
   })
 }
 

@@ -160,21 +160,6 @@ t.test('a full disk is reported once, and saving resumes automatically', async (
   t.strictSame(contentOf(restarted), { during: 1 })
 })
 
-t.test('the warning about evicted tombstones mentions directory sharing only if persistShared is set', async (t) => {
-  const disks = new Disks(t)
-  for (const persistShared of [disks.path('a'), false] as const) {
-    const lines: string[] = []
-    const logger = { warn: (line: string) => lines.push(line), info() {} }
-    const peer = await disks.start('a', [], { persistShared, maxSharedBytes: 1 << 16, logger })
-    fill(peer, 500, 10)
-    peer.map('m').clear()
-    await peer.stop()
-    const [line = ''] = lines.filter((each) => each.includes('exceed their budget'))
-    t.match(line, /lower deletionMS/)
-    t.equal(line.includes("another process's file in a shared persistShared directory"), persistShared !== false)
-  }
-})
-
 t.test('steady writes are saved at most ten times per second, and concurrent flushes share a save', async (t) => {
   const disks = new Disks(t)
   const sim = new Simulation({ peers: 1, options: { persistShared: disks.path('virtual') } })
