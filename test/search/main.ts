@@ -8,6 +8,9 @@ import { Command, InvalidArgumentError, Option } from 'commander'
 import { errorReason } from '../../lib/common/thrown.js'
 import { loadRelease } from '../../simulation/release.js'
 import { generatePlan, runSizeForSeed, withSignedLogs } from './generate-plan.js'
+import { generatePlan as drawCounters } from './counters/generate-plan.js'
+import { rules as counterRules } from './counters/rules.js'
+import { run as runCounters } from './counters/run.js'
 import { generatePlan as drawDurable } from './durable/generate-plan.js'
 import { rules as durableRules } from './durable/rules.js'
 import { run as runDurable } from './durable/run.js'
@@ -38,6 +41,7 @@ interface SearchOptions {
   readonly durable?: boolean
   readonly entities?: boolean
   readonly persistence?: boolean
+  readonly counters?: boolean
   readonly allow: string[]
   readonly shrink?: string
   readonly trace?: boolean
@@ -67,6 +71,15 @@ const command = new Command('npm run search --')
       'entities',
     ]),
   )
+  .addOption(
+    new Option('--counters', 'search deletions of counters').conflicts([
+      'real',
+      'signed',
+      'durable',
+      'entities',
+      'persistence',
+    ]),
+  )
   .option('--allow <switches>', 'allow the triggers of these known faults, or of "all"', parseSwitchNames, [])
   .option('--shrink <file>', 'write the smallest plan with the first finding to a file, and end')
   .option('--trace', 'print all that the programs do and see')
@@ -75,8 +88,10 @@ const isReal = options.real === true
 if (isReal && options.beside !== undefined) command.error('error: --real runs these sources only; leave out --beside')
 const beside = options.beside === undefined ? undefined : await loadRelease(options.beside).catch(exitWithError)
 
-const searchModeName = (['durable', 'entities', 'persistence'] as const).find((name) => options[name] === true)
-if (searchModeName !== undefined && (isReal || beside !== undefined)) {
+const searchModeName = (['durable', 'entities', 'persistence', 'counters'] as const).find(
+  (name) => options[name] === true,
+)
+if (searchModeName !== undefined && searchModeName !== 'counters' && (isReal || beside !== undefined)) {
   command.error(`error: --${searchModeName} runs these sources on virtual time; leave out --real and --beside`)
 }
 
@@ -105,6 +120,8 @@ if (searchModeName === 'durable') {
   await searchHistories(entityRules, drawEntities, runEntities)
 } else if (searchModeName === 'persistence') {
   await searchHistories(persistenceRules, drawPersistence, runPersistence)
+} else if (searchModeName === 'counters') {
+  await searchHistories(counterRules, drawCounters, (plan) => runCounters(plan, beside))
 } else {
   await search<Plan>({
     rules,
