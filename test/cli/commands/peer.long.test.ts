@@ -200,8 +200,9 @@ t.test('with --map, the set command writes to a shared map, and get and keys rea
 
 for (const [setting, flags, env, expectedShares] of [
   ['--counter-handoff', ['--counter-handoff'], {}, [1, 1, 1]],
-  ['TELEPATHINE_COUNTER_HANDOFF', [], { TELEPATHINE_COUNTER_HANDOFF: 'true' }, [1, 1, 1]],
-  ['neither the flag nor the variable', [], {}, [1, 2, 3]],
+  ['neither a flag nor a variable', [], {}, [1, 1, 1]],
+  ['--no-counter-handoff', ['--no-counter-handoff'], {}, [1, 2, 3]],
+  ['TELEPATHINE_COUNTER_HANDOFF=false', [], { TELEPATHINE_COUNTER_HANDOFF: 'false' }, [1, 2, 3]],
 ] as const) {
   t.test(`with ${setting}, a restart ${expectedShares[2] === 1 ? 'reuses its' : 'adds a'} counter share`, async (t) => {
     const data = await folder(t)
