@@ -58,7 +58,11 @@ function inject(random: Random, fault: Fault, peers: readonly number[]): Step[] 
     case 'absence':
       return [{ op: oneOf('stop', 'kill'), peer }, start(random, oneOf(...peers))]
     case 'partition':
-      return [{ op: 'partition', peers: some }, ...oneOf<Step[]>([], [{ op: 'wait', ms: 8_000 }])]
+      return [
+        { op: 'partition', peers: some },
+        ...oneOf<Step[]>([], [{ op: 'bulk', peer }]),
+        ...oneOf<Step[]>([], [{ op: 'wait', ms: 8_000 }]),
+      ]
     case 'skew':
       return [{ op: 'skew', peer, ms: oneOf(-1, 1) * oneOf(50, 300_000, 3 * hourMs) }]
     case 'stall':

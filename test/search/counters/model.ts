@@ -5,8 +5,8 @@
 import type { RuleCheck } from '../findings.js'
 import type { Rule } from './rules.js'
 
-/** Totals stay exact in a double, even when a share and its offset are added. */
-const maxIncrements = 50n
+/** Totals stay exact in a double. */
+const maxBit = 1n << 52n
 
 /** Sets of increments, as bit masks. */
 export interface Writes {
@@ -19,6 +19,8 @@ export class CounterHistory {
   readonly #all: Writes = { added: 0n, deleted: 0n }
   /** The writes that can no longer be lost. */
   readonly #confirmed: Writes = { added: 0n, deleted: 0n }
+  /** Every other bit stays unused, so that subtracting an amount twice produces an impossible total. */
+  #nextBit = 1n
   /** Whether another release has written to the counter, which makes its deletions inexact. */
   #isMixed = false
   readonly #name: string
@@ -29,10 +31,14 @@ export class CounterHistory {
     this.#check = (rule, holds, message) => check(rule, holds, now(), message)
   }
 
-  /** Records an increment in `own`, and returns its amount, or undefined if all bits are in use. */
-  add(own: Writes, isOtherRelease: boolean): number | undefined {
-    const bit = this.#all.added + 1n
-    if (bit === 1n << maxIncrements) return undefined
+  get isFull(): boolean {
+    return this.#nextBit > maxBit
+  }
+
+  /** Records an increment in `own`, and returns its amount. */
+  add(own: Writes, isOtherRelease: boolean): number {
+    const bit = this.#nextBit
+    this.#nextBit <<= 2n
     this.#isMixed ||= isOtherRelease
     for (const writes of [own, this.#all]) writes.added |= bit
     return Number(bit)

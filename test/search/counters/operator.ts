@@ -94,6 +94,7 @@ export class CounterOperator {
     if (step.op === 'stall') return machine.pause(step.ms)
     if (program?.state !== 'running' || machine.isPaused) return
     if ('counter' in step) return this.#write(program, step.op, step.counter)
+    if (step.op === 'bulk') return program.writeBulk()
     if (step.op === 'flush') return void (persists && program.flush())
     // The first peer keeps the confirmed writes, either on its disk or by running throughout.
     if (step.peer === 0 && !persists) return
@@ -103,7 +104,8 @@ export class CounterOperator {
 
   #write(program: CounterProgram, op: 'add' | 'delete', counter: number): void {
     if (program.setup.isOtherRelease && counter >= this.#world.mixedCounters) return
-    const name = `c${counter}`
+    let name = `c${counter}`
+    while (this.#counters.get(name)?.isFull === true) name += '+'
     if (!this.#counters.has(name))
       this.#counters.set(name, new CounterHistory(name, this.#findings.check, () => this.time.nowMs))
     program[op](name)

@@ -25,6 +25,8 @@ type PeerStep =
   /** Starts a process. `otherRelease` is ignored unless the search runs beside another release. */
   | { readonly op: 'start'; readonly otherRelease?: boolean }
   | { readonly op: 'stop' | 'flush' | 'kill' | 'powerOff' }
+  /** Writes so many map keys that a repair takes several rounds, which can separate a share from its offset. */
+  | { readonly op: 'bulk' }
   /** `skew` sets the clock's error, rather than adding to it. */
   | { readonly op: 'skew' | 'stall'; readonly ms: number }
 

@@ -27,7 +27,6 @@ export class CounterProgram {
   add(name: string): void {
     const { peer, isOtherRelease, log, label } = this.setup
     const amount = this.#historyOf(name).add(this.#writesTo(name), isOtherRelease)
-    if (amount === undefined) return
     log(`${label} adds ${amount} to ${name}`)
     peer.counter(name).add(amount)
   }
@@ -37,6 +36,10 @@ export class CounterProgram {
     log(`${label} deletes ${this.read(name)} from ${name}`)
     this.#historyOf(name).delete(this.#writesTo(name), this.read(name), isOtherRelease)
     peer.counter(name).delete()
+  }
+
+  writeBulk(): void {
+    for (let key = 0; key < 200; key++) this.setup.peer.map('bulk').set(String(key), 0)
   }
 
   read(name: string): number {
