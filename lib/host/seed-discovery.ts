@@ -8,6 +8,12 @@ import { SeedAddresses, type SeedFunction } from './seed-addresses.js'
 import { SeedFunctionPoller } from './seed-function-poller.js'
 import { SeedLookups } from './seed-lookups.js'
 
+/**
+ * How long a peer that isn't a seed waits for unresponsive seeds, in addition to the seed timeout of 5 s. That is long
+ * enough for a cached list of seeds to expire, or for a seed to restart.
+ */
+const silentSeedsDelayMs = 55_000
+
 /** Dependencies of a {@link SeedDiscovery}. */
 interface SeedDiscoveryDeps {
   readonly gossip: Gossip
@@ -158,6 +164,16 @@ export class SeedDiscovery {
     return this.#seeds.hasFunction
   }
 
+  /**
+   * How long the peer called `name` must wait before it founds a cluster, if no seed responds. It needn't wait if it is
+   * one of its own seeds, or if the seeds are known to list nobody. The delay is infinite while discovery is down.
+   */
+  foundingDelayMs(name: string): number {
+    if (this.listsPeer(name)) return 0
+    if (this.#lookups?.hasResponded === false || this.#poller?.hasResponded === false) return Infinity
+    return this.addresses().every((seed) => this.addressesOf(seed).length === 0) ? 0 : silentSeedsDelayMs
+  }
+
   /** Whether any seed has ever used a hostname other than `localhost`. */
   get hasHostName(): boolean {
     return this.#seeds.hasHostName
@@ -180,6 +196,12 @@ export class SeedDiscovery {
   /** Whether any seed points to the peer called `name`. */
   includes(name: string): boolean {
     return this.#seeds.includes(name)
+  }
+
+  /** Like {@link SeedDiscovery.includes}, but also checks the addresses that hostnames resolve to. */
+  listsPeer(name: string): boolean {
+    const isOwn = (seed: string): boolean => [seed, ...this.addressesOf(seed)].some((each) => this.isOwn(each, name))
+    return this.includes(name) || this.addresses().some(isOwn)
   }
 
   /**

@@ -3,6 +3,7 @@ import type { Clock } from '../common/time/clock.js'
 import { describeValue } from '../common/arguments.js'
 import { TelepathineError } from '../common/errors.js'
 import { onSeedHint, type SeedHint, type SeedResult } from '../common/seed-hints.js'
+import { errorCodeOf } from '../common/thrown.js'
 import type { SeedAddresses } from './seed-addresses.js'
 import { seedPollIntervalMs, initialRetryDelayMs } from './seed-lookups.js'
 
@@ -43,6 +44,8 @@ export class SeedFunctionPoller {
   /** The result of the last successful call, excluding the peer's own addresses. */
   addresses: readonly string[] = []
   result: SeedResult = 'failed'
+  /** Whether a call has returned a list, or has found that DNS has no such record. */
+  hasResponded = false
   /**
    * Whether the peer is shutting down. Failures aren't reported then, because the queue that the seed function queries
    * may be closed.
@@ -112,6 +115,7 @@ export class SeedFunctionPoller {
     this.#unsubscribeHints()
     this.#pendingCall = undefined
     this.#hasSucceeded ||= Array.isArray(outcome)
+    this.hasResponded ||= Array.isArray(outcome) || isMissingRecord(outcome.error)
     this.#deps.setBusy(!this.#hasSucceeded && !this.#isPollingStopped)
     if (call.isOutdated) this.refresh()
     else if (!this.#hasSucceeded && !this.#isPollingStopped && this.#retryDelayMs < seedPollIntervalMs / 2) {
@@ -139,6 +143,15 @@ export class SeedFunctionPoller {
     this.#hasFailed = true
     this.#deps.onError(seedFunctionError(cause))
   }
+}
+
+/**
+ * Whether a DNS query such as `resolveSrv` has thrown because the name has no records, which is how DNS returns an empty
+ * list. The same code from `getaddrinfo` means that the function couldn't reach its registry.
+ */
+function isMissingRecord(error: unknown): boolean {
+  const isQuery = error instanceof Error && 'syscall' in error && String(error.syscall).startsWith('query')
+  return isQuery && ['ENOTFOUND', 'ENODATA'].includes(String(errorCodeOf(error)))
 }
 
 /** Creates the error for a failed call to the seed function. */

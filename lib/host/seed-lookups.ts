@@ -2,6 +2,7 @@
 import { isIP } from 'node:net'
 import type { Clock } from '../common/time/clock.js'
 import { createDebug } from '../common/debug.js'
+import { errorCodeOf } from '../common/thrown.js'
 import { formatAddress, parseAddress, parseHost } from '../net/address/address.js'
 import type { Transport } from '../net/transport.js'
 import type { SeedAddresses } from './seed-addresses.js'
@@ -57,6 +58,8 @@ export class SeedLookups {
   readonly #resolvedSeeds = new Map<string, readonly string[]>()
   /** Seeds that have never resolved, each with a function that cancels its next retry. */
   readonly #unresolvedSeeds = new Map<string, (() => void) | undefined>()
+  /** The seeds whose hostname doesn't exist, according to DNS. */
+  readonly #unknownNames = new Set<string>()
   #cancelTimer: (() => void) | undefined
   #sinceFullPollMs = 0
   #isPollingStopped = false
@@ -81,6 +84,11 @@ export class SeedLookups {
   /** Returns the latest addresses of a seed's hostname, or undefined if the seed isn't being looked up. */
   addressesOf(seed: string): readonly string[] | undefined {
     return this.#resolvedSeeds.get(seed) ?? (this.#unresolvedSeeds.has(seed) ? [] : undefined)
+  }
+
+  /** Whether DNS has responded for every hostname, with either addresses or "not found". */
+  get hasResponded(): boolean {
+    return [...this.#unresolvedSeeds.keys()].every((seed) => this.#unknownNames.has(seed))
   }
 
   #poll(): void {
@@ -124,8 +132,10 @@ export class SeedLookups {
       addresses = hosts.map((each) => formatAddress(parseHost(each), port))
     } catch (error) {
       log('%s cannot look up %s: %s', name, host, error)
+      if (errorCodeOf(error) === 'ENOTFOUND') this.#unknownNames.add(seed)
     }
     this.#pendingSeeds.delete(seed)
+    if (addresses?.length === 0) this.#unknownNames.add(seed)
     if (addresses?.length) {
       this.#resolvedSeeds.set(seed, addresses)
       this.#unresolvedSeeds.delete(seed)

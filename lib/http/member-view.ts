@@ -77,6 +77,11 @@ export class MemberView {
     return this.#port.isComplete
   }
 
+  /** Whether this peer has found no cluster, and is waiting for its seeds instead of founding one. */
+  get isWaitingForSeeds(): boolean {
+    return this.#port.state.view.isWaitingForSeeds
+  }
+
   /** Whether a live member's release is too old to share a cluster with. */
   get hasTooOldMember(): boolean {
     return this.#port.state.view.hasTooOldMember

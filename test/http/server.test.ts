@@ -4,6 +4,7 @@ import { spy } from 'sinon'
 import t from 'tap'
 import { systemClock } from '../../lib/common/time/clock.js'
 import { Telepathine } from '../../lib/index.js'
+import { until } from '../fixtures/until.js'
 import { ask, follow, served } from './fixtures/ask.js'
 
 t.test("/state can read any peer's keys, and write the keys of the peer that handles the request", async (t) => {
@@ -119,7 +120,8 @@ t.test('/peers, the plain status page and /readyz reflect which peers are up', a
   await b.start().ready()
   await new Promise((resolve) => a.once('peer:start', resolve))
   await a.joined()
-  t.match(await ask(a, '/readyz'), { status: 200 })
+  const waiting = { status: 503, json: { error: { code: 'ERR_ADDRESS', message: /is waiting for its seeds/ } } }
+  t.match(await ask(a, '/readyz'), waiting, 'the peer that is up is not one of its seeds')
   const members = (await ask(a, '/peers')).json as { name: string }[]
   t.match(
     members.find((member) => member.name === b.name),
@@ -140,6 +142,16 @@ t.test('/peers, the plain status page and /readyz reflect which peers are up', a
   wall += 3_000
   t.match((await ask(a, '/')).text, `- <a href="http://${b.name}">${b.name}</a> last seen 3 seconds ago (left)`)
   t.match((await ask(a, '/')).text, /0 active connections/)
+})
+
+t.test('/readyz passes once the seed that a peer is waiting for has started', async (t) => {
+  const seed = await served(t)
+  await seed.stop()
+  const peer = await served(t, {}, [seed.name])
+  t.match(await ask(peer, '/readyz'), { status: 503, json: { error: { message: /is still joining/ } } })
+  await seed.start().joined()
+  await until(() => peer.isComplete)
+  t.match(await ask(peer, '/readyz'), { status: 200 })
 })
 
 t.test('writes require the HTTP token, and a peer with HTTP disabled does not respond', async (t) => {

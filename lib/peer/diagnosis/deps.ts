@@ -19,7 +19,7 @@ export interface CheckDeps {
     readonly result: SeedResult | undefined
     addresses(): readonly string[]
     addressesOf(seed: string): readonly string[]
-    includes(name: string): boolean
+    listsPeer(name: string): boolean
     isOwn(address: string, name: string): boolean
   }
 }

@@ -33,6 +33,12 @@ export function describeLostWrites(
   return { code: 'ERR_PEER_LOST', cause, remedy: `${remedy}, or start() it again to resend them` }
 }
 
+/** Describes, for the rejection of `stop()`, the events of a peer that never reached its cluster. */
+export function describeLostEvents(name: string): Pick<Report, 'code' | 'cause' | 'remedy'> {
+  const cause = `${name} has stopped while waiting for its seeds, so its events reached no peer`
+  return { code: 'ERR_PEER_LOST', cause, remedy: 'check that a seed is running and accepts it, and publish them again' }
+}
+
 /** Warns that a peer ran and stopped without replicating its last writes, even though it should have had peers. */
 export function reportUnreplicatedWrites(name: string, reporter: Reporter): void {
   const cause = `${name} has stopped, and its last writes reached no peer`

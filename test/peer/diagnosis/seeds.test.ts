@@ -8,7 +8,7 @@ function checkOf(addresses: string[], seedRejections: { notReadyReason?: string 
     result: undefined,
     addresses: () => addresses,
     addressesOf: (seed) => [seed],
-    includes: () => false,
+    listsPeer: (name) => addresses.includes(name),
     isOwn: (address, name) => address === name,
   }
   return new SeedCheck({

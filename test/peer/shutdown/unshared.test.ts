@@ -90,9 +90,52 @@ t.test('calling stop(), start() and stop() in quick succession does not warn abo
   await world.stop()
 })
 
-t.test('stop() after ready() advises checking the seeds if its writes have not reached any peer', async (t) => {
+const seedAdvice = 'check that a seed is running and accepts this peer'
+
+for (const stage of ['ready', 'joined'] as const) {
+  t.test(`stop() after ${stage}() rejects if the peer is waiting for its seeds with unsent events`, async (t) => {
+    for (const [kind, codes] of [
+      ['an event', ['ERR_PEER_LOST']],
+      ['a published message', ['ERR_PEER_LOST']],
+      ['a key', []],
+    ] as const) {
+      const world = new World()
+      const peer = await world.settle(world.peer(0, ['127.0.0.1:9000']).start()[stage]())
+      writes[kind]!(peer)
+      t.strictSame(await remediesOfStop(world, peer), [seedAdvice, ...codes], kind)
+    }
+  })
+}
+
+t.test('stop() only warns about the events of a seed that is alone', async (t) => {
   const world = new World()
-  const peer = await world.settle(world.peer(0, ['127.0.0.1:9000']).start().ready())
+  const peer = await world.settle(world.peer(9001, [':9000', ':9001']).start().joined())
   peer.say('event')
-  t.strictSame(await remediesOfStop(world, peer), ['check that a seed is running and accepts this peer'])
+  t.strictSame(await remediesOfStop(world, peer), [seedAdvice])
+})
+
+t.test('stop() resolves if the events of a waiting peer have reached a seed that started later', async (t) => {
+  const world = new World()
+  const peer = await world.settle(world.peer(0, [':9000']).start().joined())
+  peer.say('event')
+  let heard = 0
+  world
+    .peer(9000)
+    .start()
+    .hear('event', () => heard++)
+  await world.run(10)
+  t.strictSame([await remediesOfStop(world, peer), heard], [[], 1])
+  await world.stop()
+})
+
+t.test('stop() does not reject for an event that a client of the waiting peer has received', async (t) => {
+  const world = new World()
+  const peer = await world.settle(world.peer(9001, [':9000']).start().joined())
+  const client = await world.settle(world.peer(0, [peer.name]).start().joined())
+  peer.say('event')
+  await world.run(3_000)
+  await world.settle(client.stop())
+  await world.run(100)
+  peer.set('key', 1)
+  t.strictSame(await remediesOfStop(world, peer), [seedAdvice])
 })

@@ -27,7 +27,7 @@ async function joinAfterRejection(ms: number, seeds = [1], ...later: Step[]) {
   const steps: Step[] = [
     { op: 'reject', machines: [0] },
     start(0, []),
-    start(1, [0]),
+    start(1, [0, 1]),
     wait(100),
     { op: 'end', machine: 0, how: 'stop' },
     { op: 'heal' },
@@ -76,6 +76,21 @@ t.test('a peer may give up joining if its seed depends on another seed that was 
 t.test('a peer must not give up joining because an unrelated peer was rejected', async (t) => {
   const { facts, joined } = await joinAfterRejection(20_000, [], wait(3_000))
   t.match(findingsIf({ isComplete: false }, joined, facts), gaveUp)
+})
+
+t.test('a peer whose seeds are down may give up joining after 5 s, unless it is a seed itself', async (t) => {
+  const join = async (...steps: Step[]) => {
+    const facts: Fact[] = []
+    const { findings } = await run({ world, steps: [...steps, wait(10_000)] }, { trace: (fact) => facts.push(fact) })
+    t.strictSame(findings, [])
+    return { facts, joined: facts.findLast(({ is }) => is === 'joined') }
+  }
+  const client = await join(start(1, [0]))
+  t.match(client.joined, { isComplete: false })
+  t.match(findingsIf({ at: client.joined!.at - 1_000 }, client.joined, client.facts), [{ rule: 'patience' }])
+  t.match((await join(start(1, [0]), start(2, [1]))).joined, { by: 2, isComplete: false }, 'its seed is waiting')
+  const seed = await join(start(1, [0, 1]))
+  t.match(findingsIf({ isComplete: false }, seed.joined, seed.facts), [{ rule: 'founding' }])
 })
 
 t.test('with small send buffers, the join deadline grows with the size of the current data', async (t) => {

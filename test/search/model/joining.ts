@@ -16,6 +16,8 @@ const seedTimeoutMs = 5_000
  * The additional time that a peer waits for inbound connections before it founds a cluster, if its seed is a hostname.
  */
 const dnsGraceMs = 3_800
+/** How long a peer that isn't one of its own seeds waits for them before it founds a cluster. */
+const silentSeedsMs = 60_000
 /** Time limit for `stop()` on the last remaining peer. */
 const maxLastPeerStopMs = 1_100
 /**
@@ -114,10 +116,21 @@ export class JoinModel implements SubModel {
     // respond.
     const recoveryMs = founderGraceMs + (truth.hasExactTiming ? 20 * truth.world.latencyMs[1] : seedTimeoutMs)
     const since = Math.max(process.startedAt, truth.now - recoveryMs) - rejectionMemoryMs
-    const reached = new Set([process])
-    for (const each of reached) for (const other of others) if (each.hasSeed(other)) reached.add(other)
-    reached.delete(process)
-    return [...reached].some((seed) => (this.#rejectedAt.get(seed) ?? -Infinity) >= since)
+    return findIndirectSeeds(process, others).some((seed) => (this.#rejectedAt.get(seed) ?? -Infinity) >= since)
+  }
+
+  /**
+   * Whether `process` may have been waiting for its seeds at some time after `since`. That requires that it isn't a seed
+   * itself, and that none of its seeds has been running since it started.
+   */
+  #mayHaveWaitedForSeeds(process: ProcessState, since: number): boolean {
+    if (process.isOwnSeed || process.seedAddresses.length === 0) return false
+    const seeds = this.#truth.processes.filter((other) => process.hasSeed(other))
+    if (seeds.some(({ isRunning, startedAt }) => isRunning && startedAt <= process.startedAt)) return false
+    // The wait starts again when a seed stops.
+    const stopTimes = seeds.flatMap(({ lastStopAt, portClosedAt }) => [lastStopAt, portClosedAt])
+    const waitsFrom = Math.max(process.startedAt, ...stopTimes.filter(Number.isFinite))
+    return since < waitsFrom + silentSeedsMs + founderGraceMs
   }
 
   #checkResult(process: ProcessState, { isComplete, isFounder }: FactOf<'joined'>): void {
@@ -129,6 +142,11 @@ export class JoinModel implements SubModel {
       this.#check('rejected', !isComplete, () => `${label} is complete, although its seeds reject it`)
     }
     if (!isComplete) {
+      const waiting = [process, ...findIndirectSeeds(process, others)]
+      if (waiting.some((each) => this.#mayHaveWaitedForSeeds(each, startedAt))) {
+        const ms = truth.now - startedAt
+        return this.#check('patience', ms >= seedTimeoutMs, () => `${label} has given up after ${ms} ms`)
+      }
       const hadFault = !truth.reach.isFaultFreeSince(startedAt) || others.some(({ exitCount }) => exitCount > 0)
       const hadTrouble = hadFault || this.#mayAwaitRejectedPeer(process, others)
       return this.#check('founding', hadTrouble, () => `${label} has given up without a fault`)
@@ -217,4 +235,11 @@ export class JoinModel implements SubModel {
       this.#check('joinTime', process.joinedAt !== Infinity, () => `joined() of ${process.label} has not resolved`)
     }
   }
+}
+
+/** Returns those of `others` that are seeds of `process`, seeds of those seeds, and so on. */
+function findIndirectSeeds(process: ProcessState, others: readonly ProcessState[]): ProcessState[] {
+  const reached = new Set([process])
+  for (const each of reached) for (const other of others) if (each.hasSeed(other)) reached.add(other)
+  return [...reached].slice(1)
 }

@@ -50,6 +50,8 @@ export class ProcessState {
   startedDuringDNSOutage = false
   /** The addresses that the seeds resolved to when the process started, excluding its own. */
   seedAddresses: readonly string[] = []
+  /** Whether the seeds also resolved to the process's own address. */
+  isOwnSeed = false
   /** The processes that were running at those seed addresses when this process started. */
   seeds: readonly ProcessState[] = []
   /**

@@ -165,6 +165,7 @@ export class RunGroundTruth {
     process.seeds = this.running().filter(({ name }) => seeds.includes(name))
     process.startedAt = this.now
     process.seedAddresses = seeds.filter((address) => address !== process.name)
+    process.isOwnSeed = seeds.includes(process.name)
     process.usesDNSSeed = looksUp
     process.startedDuringDNSOutage = this.reach.lookupsFailUntil === Infinity
     process.wasHostDown = wasSilent
