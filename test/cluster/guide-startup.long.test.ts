@@ -1,14 +1,10 @@
 /** Tests the startup behavior of the programs in the guides. */
-import { spawn } from 'node:child_process'
-import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
-import { dirname, join } from 'node:path'
+import { join } from 'node:path'
 import t from 'tap'
-import { Telepathine } from '../../lib/index.js'
 import { fileTimeoutMs } from '../fixtures/limits.js'
 import { readPage } from '../fixtures/markdown.js'
 import { GuideRunner } from '../fixtures/guide-runner.js'
-import { childEnv, freePorts } from '../fixtures/script.js'
 
 t.jobs = 2
 t.setTimeout(fileTimeoutMs)
@@ -43,20 +39,4 @@ t.test('the flags.js example keeps its map after both of its processes are stopp
   await newcomer.follow(terminals)
   await newcomer.leave()
   await newcomer.follow({ ...terminals, code: terminals.code.replace(' beta', '') })
-})
-
-t.test("the guide's Kubernetes startup probe passes only once the pod is in DNS and its port is open", async (t) => {
-  const manifest = readPage('docs/machines.md').blocks.find(({ code }) => code.startsWith('# stateful.yaml'))!.code
-  const port = await freePorts(1)
-  const command = /getent .*?(?='\] }$|$)/m.exec(manifest)![0].replace('9000', String(port))
-  const passes = async (listed: string): Promise<boolean> => {
-    const env = { ...childEnv(), POD_IP: '10.0.0.1', PATH: `${dirname(process.execPath)}:${process.env['PATH']}` }
-    const probe = spawn('sh', ['-c', `getent() { echo ${listed}; }; ${command}`], { env, stdio: 'ignore' })
-    return (await once(probe, 'exit'))[0] === 0
-  }
-  t.notOk(await passes('10.0.0.1'), 'the port is closed while the data is loading')
-  const peer = await new Telepathine(port, [], { http: { token: 'dev-only-token', private: true } }).start().ready()
-  t.teardown(() => peer.stop())
-  t.notOk(await passes('10.0.0.2'))
-  t.ok(await passes('10.0.0.1'))
 })

@@ -16,10 +16,12 @@ const [logs = '', release = '', pattern = ''] = process.argv.slice(2)
  */
 const faultMs = 45_000
 /**
- * How long after a deploy a lone peer stays ready if a single seed rejects it. The startup probe shows that the seed's
- * name resolves, the peer looks it up within 5 s, and it must then run for 30 s without a rejection.
+ * How long after a deploy a lone peer stays ready if a single seed rejects it. DNS caches that the seed's name doesn't
+ * exist for 30 s, the peer looks it up within 5 s, and it must then run for 30 s without a rejection.
  */
-const establishedMs = 35_000
+const establishedMs = 65_000
+/** How long a DNS outage lasts. This is longer than a pod waits for seeds that DNS has listed (60 s). */
+const outageMs = 70_000
 const wrongKey = 'not-the-key-of-this-cluster'
 
 await prepareSandbox(logs)
@@ -100,23 +102,26 @@ scenario(
   },
 )
 
-scenario('a rollout pauses during a DNS outage', { namespace: 'dns-outage' }, async (t, app) => {
-  const old = app.running
-  await app.dns.stop()
-  await app.kubectl('rollout restart deployment/my-app')
-  await until(() => app.running.some((container) => !old.includes(container) && container.ageMs > faultMs))
-  t.strictSame(namesOf(app.serving), namesOf(old), 'only the old pods serve')
-  // This scenario doesn't check for reads from a pod without data (`emptyReads`), because the new pod can become ready
-  // just before its next DNS lookup, while it is still empty.
-  app.dns.start()
-  await app.rolledOut()
-  checkReplaced(t, app, old)
-  t.equal(app.client.unavailable, 0, 'a pod was ready at all times')
-})
+for (const [namespace, what, manifest] of [
+  ['dns-outage', 'three pods', manifests.deployment],
+  ['dns-outage-single', 'a single replica', manifests.single],
+] as const) {
+  scenario(`a rollout of ${what} pauses during a DNS outage, and loses no data`, { namespace, manifest }, (t, app) =>
+    checkRollout(t, app, async () => {
+      const old = app.running
+      await app.dns.stop()
+      await app.kubectl('rollout restart deployment/my-app')
+      await until(() => app.running.length > old.length)
+      await sleep(outageMs)
+      t.strictSame(namesOf(app.serving), namesOf(old), 'only the old pods serve')
+      app.dns.start()
+    }),
+  )
+}
 
 for (const [namespace, what, manifest] of [
   ['restart', 'the Deployment', manifests.deployment],
-  ['restart-no-shell', 'an image without a shell', manifests.withoutShell],
+  ['restart-single', 'a single replica', manifests.single],
   ['restart-stateful', 'the StatefulSet', manifests.statefulSet],
 ] as const) {
   scenario(`a rolling restart of ${what} has no downtime`, { namespace, manifest }, (t, app) =>
