@@ -1,8 +1,8 @@
 // Sessions, a rate limit, a debounced job and Socket.IO on several processes, without Redis.
 // Needs `npm install express@5 express-session express-rate-limit socket.io`, and `lmdb` or `pg`.
 //
-//   node examples/notes/server.js 9000 :9001                    in the folder ./notes-queue
-//   node examples/notes/server.js 9001 :9000
+//   node examples/notes/server.js 9000 :9000 :9001              in the folder ./notes-queue
+//   node examples/notes/server.js 9001 :9000 :9001
 //
 //   DATABASE_URL=postgres://… node examples/notes/server.js 9000     the processes meet through the database
 //

@@ -14,7 +14,7 @@ let isStopping = false
 
 function start(port) {
   if (isStopping) return
-  const seeds = ports.filter((other) => other !== port).map((other) => `:${other}`)
+  const seeds = ports.map((each) => `:${each}`)
   const server = fork(join(import.meta.dirname, 'server.js'), [String(port), ...seeds])
   servers.set(port, server)
   server.on('exit', (code) => {
