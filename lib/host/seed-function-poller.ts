@@ -146,8 +146,8 @@ export class SeedFunctionPoller {
 }
 
 /**
- * Whether a DNS query such as `resolveSrv` has thrown because the name has no records, which is how DNS returns an empty
- * list. The same code from `getaddrinfo` means that the function couldn't reach its registry.
+ * Whether a DNS query such as `resolveSrv` has thrown because the name has no records, which is how DNS returns an
+ * empty list. The same code from `getaddrinfo` means that the function couldn't reach its registry.
  */
 function isMissingRecord(error: unknown): boolean {
   const isQuery = error instanceof Error && 'syscall' in error && String(error.syscall).startsWith('query')

@@ -1,7 +1,7 @@
 /** Tests which peers may found a cluster, and how long the others wait for their seeds. */
 import t from 'tap'
-import type { SeedFunction, Telepathine } from '../../../lib/index.js'
-import { MemoryTransport, World } from '../../fixtures/world.js'
+import type { SeedFunction, Telepathine } from '../../lib/index.js'
+import { MemoryTransport, World } from '../fixtures/world.js'
 
 const forgetAfterMS = 120_000
 

@@ -120,8 +120,8 @@ export class JoinModel implements SubModel {
   }
 
   /**
-   * Whether `process` may have been waiting for its seeds at some time after `since`. That requires that it isn't a seed
-   * itself, and that none of its seeds has been running since it started.
+   * Whether `process` may have been waiting for its seeds at some time after `since`. That requires that it isn't a
+   * seed itself, and that none of its seeds has been running since it started.
    */
   #mayHaveWaitedForSeeds(process: ProcessState, since: number): boolean {
     if (process.isOwnSeed || process.seedAddresses.length === 0) return false
