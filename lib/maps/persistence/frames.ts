@@ -69,6 +69,12 @@ function hashLengthAndOffset(length: number, offset: number): number {
   return mix32(length ^ ~offset)
 }
 
+/** Whether the first `headerBytes` bytes of a file are a frame's header, which identifies a `persistShared` file. */
+export function isFirstHeader(bytes: Uint8Array): boolean {
+  const reader = new Reader(bytes)
+  return reader.left >= headerBytes && hashLengthAndOffset(reader.u32(), 0) === reader.u32()
+}
+
 /** Finds the intact frames of a file, one chunk at a time. It takes linear time and never throws. */
 export class FrameScanner {
   /** The file offset at which the next chunk passed to `scan` must start. */

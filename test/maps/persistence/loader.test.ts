@@ -1,5 +1,6 @@
 import { cpSync, mkdirSync, readFileSync, renameSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import t from 'tap'
+import { RealDirectory } from '../../../lib/common/disk/real-directory.js'
 import { type FrameMetadata, writeFrame } from '../../../lib/maps/persistence/frames.js'
 import { noBytes, Writer } from '../../../lib/gossip/wire/bytes.js'
 import { contentOf, day, Disks, fill } from '../fixtures/persistent.js'
@@ -18,8 +19,9 @@ const damages: Record<string, [damage: (bytes: Buffer) => Buffer, minKeys: numbe
 }
 
 for (const [what, [damage, minKeys, maxKeys]] of Object.entries(damages)) {
-  t.test(`if a file ${what}, its intact data is loaded with a warning, and the file is kept`, async (t) => {
+  t.test(`if a file ${what}, its intact data is loaded with one error, and the file is kept`, async (t) => {
     const disks = new Disks(t)
+    disks.collectsErrors = true
     await disks.run((peer) => fill(peer, 1_000))
     await disks.read()
     const file = disks.files()[0]!
@@ -32,6 +34,8 @@ for (const [what, [damage, minKeys, maxKeys]] of Object.entries(damages)) {
     t.ok(bytes.equals(readFileSync(file.replace(/shared$/, 'damaged'))))
     t.equal(disks.warnings.length, 1)
     t.match(disks.warnings[0], /damaged or incomplete/)
+    t.equal(disks.errors.length, 1)
+    t.match(disks.errors[0], { code: 'ERR_VALUE', path: file, message: /damaged or incomplete.* kept as \w+\.damaged/ })
   })
 }
 
@@ -45,16 +49,59 @@ t.test('corruption recovery does not load entries from a data file embedded in a
   t.strictSame(await disks.read(), {})
 })
 
-t.test('a file over 30 days old loads with a warning, and a renamed file is ignored with a warning', async (t) => {
+t.test('a damaged file is reported before ready() resolves, and only once if it cannot be renamed', async (t) => {
+  const disks = new Disks(t)
+  disks.collectsErrors = true
+  await disks.run((peer) => peer.counter('c').add())
+  writeFileSync(disks.path('a', name), 'not what was saved')
+  disks.sandbox.stub(RealDirectory.prototype, 'create').rejects(Object.assign(new Error('full'), { code: 'ENOSPC' }))
+  const peer = await disks.create().start().ready()
+  const countReports = () => disks.errors.filter(({ message }) => message.includes('is damaged or incomplete')).length
+  t.equal(countReports(), 1)
+  await t.rejects(peer.flushShared(), { code: 'ENOSPC' })
+  t.equal(countReports(), 1)
+})
+
+t.test('a torn last frame is neither an error nor a warning', async (t) => {
+  const disks = new Disks(t)
+  disks.collectsErrors = true
+  await disks.run((peer) => peer.counter('c').add())
+  await disks.read()
+  writeFileSync(disks.files()[0]!, readFileSync(disks.files()[0]!).subarray(0, -3))
+  t.strictSame([await disks.read(), disks.errors, disks.warnings], [{ c: 1 }, [], []])
+})
+
+t.test('startup fails if the only saved data is in a misnamed file', async (t) => {
   const disks = new Disks(t)
   await disks.run((peer) => peer.counter('c').add())
-  disks.pass(31 * day)
+  const path = disks.path('a', 'backup.SHARED')
+  renameSync(disks.files()[0]!, path)
+  await t.rejects(disks.read(), { code: 'ERR_OPTION', path, message: /because of its name: .*backup\.SHARED; move/ })
+  t.strictSame(disks.files(), [path])
+  renameSync(path, disks.path('a', name))
   t.strictSame(await disks.read(), { c: 1 })
-  renameSync(disks.files()[0]!, disks.path('a', 'backup.SHARED'))
-  for (const other of ['notes.txt', `._${name}`]) writeFileSync(disks.path('a', other), 'x')
-  t.strictSame(await disks.read(), {})
-  t.match(disks.warnings, [/over 30 days old/, /ignored because of its name: .*backup\.SHARED/])
-  t.strictSame([disks.warnings.length, disks.files().length], [2, 4])
+})
+
+t.test('a misnamed copy next to the saved data is reported as an error, and the peer starts', async (t) => {
+  const disks = new Disks(t)
+  disks.collectsErrors = true
+  await disks.run((peer) => peer.counter('c').add())
+  const path = disks.path('a', `Copy of ${name}`)
+  cpSync(disks.files()[0]!, path)
+  t.strictSame(await disks.read(), { c: 1 })
+  t.equal(disks.errors.length, 1)
+  t.match(disks.errors[0], { code: 'ERR_OPTION', path })
+})
+
+t.test('files that other tools leave in the directory are ignored', async (t) => {
+  const disks = new Disks(t)
+  disks.collectsErrors = true
+  await disks.run((peer) => peer.counter('c').add(), 'b')
+  for (const other of ['lost+found', 'photos.shared']) mkdirSync(disks.path('a', other), { recursive: true })
+  for (const other of [`._${name}`, `${name}~`, `${name}.bak`]) cpSync(disks.files('b')[0]!, disks.path('a', other))
+  writeFileSync(disks.path('a', 'notes.shared'), 'not what was saved')
+  writeFileSync(disks.path('a', 'empty.shared'), '')
+  t.strictSame([await disks.read(), disks.errors, disks.warnings, disks.files().length], [{}, [], [], 8])
 })
 
 t.test('startup fails if the directory is unusable, and leaves its files unchanged', async (t) => {
