@@ -9,6 +9,8 @@ import { Telepathine } from '../../lib/index.js'
 import { FileEncoder } from '../../lib/maps/persistence/file-encoder.js'
 import { type Frame, FrameScanner, headerBytes } from '../../lib/maps/persistence/frames.js'
 import { RunMerger } from '../../lib/maps/persistence/restore.js'
+import { UptimeTracker } from '../../lib/maps/persistence/uptime/tracker.js'
+import { decodeUptime } from '../../lib/maps/persistence/uptime/uptime.js'
 import { SharedRegistry } from '../../lib/maps/shared.js'
 import { getPeerPort } from '../../lib/peer/port.js'
 import { writtenShared } from '../common/fixtures/written.js'
@@ -33,11 +35,13 @@ export function loadSavedFile(bytes: Uint8Array): void {
   const peer = new Telepathine(0, [], { clock })
   const parts = getPeerPort(peer).getInstance(SharedRegistry)!.tables.peer
   const store = parts.gossip.tables
+  const saver = { name: parts.name, gossip: parts.gossip, clock, uptime: new UptimeTracker(parts) }
   const load = (file: Uint8Array): boolean => {
     const all = scan(file, 0)
     assert.deepEqual(scan(file, 100), all, "the size of the chunks doesn't matter")
     const frames = all.filter(({ metadata }) => formatErrorMessage('shared data', metadata) === undefined).toReversed()
     if (frames[0] === undefined) return false
+    saver.uptime.add(decodeUptime(frames[0].metadata.uptime) ?? { time: 0, days: [] })
     const merger = new RunMerger(store, clock, frames[0].metadata)
     return frames.map(({ metadata, start, end }) => merger.merge(metadata, new Reader(file, start, end))).every(Boolean)
   }
@@ -48,7 +52,7 @@ export function loadSavedFile(bytes: Uint8Array): void {
   for (const name of peer.mapNames()) assert.equal([...peer.map(name).entries()].length, peer.map(name).size)
   for (const name of peer.counterNames()) assert.ok(Number.isFinite(peer.counter(name).value))
   assert.ok(
-    load(Buffer.concat([...new FileEncoder(parts, { run: 'fuzz', file: 0 }).encodeSnapshot()])),
+    load(Buffer.concat([...new FileEncoder(saver, { run: 'fuzz', file: 0 }).encodeSnapshot()])),
     'it can be saved',
   )
 }

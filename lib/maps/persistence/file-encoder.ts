@@ -6,8 +6,10 @@ import { Writer } from '../../gossip/wire/bytes.js'
 import type { SharedDataDeps } from '../shared-tables.js'
 import { type FrameMetadata, writeFrame } from './frames.js'
 import type { RowsByTable } from './unsaved-keys.js'
+import type { UptimeTracker } from './uptime/tracker.js'
+import { encodeUptime } from './uptime/uptime.js'
 
-export type PersistencePeer = Pick<SharedDataDeps, 'name' | 'gossip' | 'clock'>
+export type PersistencePeer = Pick<SharedDataDeps, 'name' | 'gossip' | 'clock'> & { readonly uptime: UptimeTracker }
 
 /**
  * Encodes maps and counters for one `persistShared` file, as chunks that each contain whole frames (see `frames.ts`).
@@ -56,10 +58,10 @@ export class FileEncoder {
   }
 
   #startFrame(): { encoder: EntryEncoder; now: number; metadata: FrameMetadata } {
-    const { name, gossip, clock } = this.#peer
+    const { name, gossip, clock, uptime } = this.#peer
     gossip.signWrites()
     const now = clock.now()
-    const times = { now: Math.floor(now), wall: Math.floor(clock.wall()) }
+    const times = { now: Math.floor(now), wall: Math.floor(clock.wall()), uptime: encodeUptime(uptime.read()) }
     const { cluster } = gossip.view.config
     const metadata = { cluster, ...this.#fileId, ...times, signed: gossip.tables.isSigned || undefined }
     return { encoder: new EntryEncoder(name), now, metadata }

@@ -32,6 +32,8 @@ export interface FrameMetadata {
   readonly now: number
   /** The Unix time when the frame was written, in milliseconds. */
   readonly wall: number
+  /** The days on which the cluster has run; see `uptime/uptime.ts`. Optional, and not validated by the scanner. */
+  readonly uptime?: unknown
   /** Whether the entries carry proofs of their writers' signatures. */
   readonly signed?: true | undefined
   /** Marks the last frame of a snapshot. */

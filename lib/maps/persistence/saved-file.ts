@@ -5,6 +5,7 @@ import { TelepathineError } from '../../common/errors.js'
 import { thresholds } from '../../common/pure/thresholds.js'
 import { Reader } from '../../gossip/wire/bytes.js'
 import { type Frame, FrameScanner, type FrameMetadata } from './frames.js'
+import { decodeUptime, type Uptime } from './uptime/uptime.js'
 
 /**
  * A data file that is being loaded. It is read twice, one chunk at a time, so that memory use doesn't grow with the
@@ -49,6 +50,16 @@ export class SavedFile {
       if (frames.length > 0) this.#chunks.push({ offset, length: scanner.offset - offset, frames })
     }
     if (!scanner.isIntact) this.condition = scanner.isTorn && this.hasSnapshot ? 'torn' : 'damaged'
+  }
+
+  /** The cluster's uptime when the file was last written. If the file has no record of it, only the time is known. */
+  get uptime(): Uptime {
+    return decodeUptime(this.lastMetadata?.uptime) ?? { time: this.lastMetadata?.wall ?? 0, days: [] }
+  }
+
+  /** Never rejects. */
+  async close(): Promise<void> {
+    await this.#handle.close().catch(() => undefined)
   }
 
   /** Visits the intact frames from last to first. The event loop runs between chunks. */

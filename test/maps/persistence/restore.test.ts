@@ -24,13 +24,13 @@ async function diverge(disks: Disks, deletionMS?: number) {
 const merged = { mode: 'new', c: 105 }
 
 for (const deletionMS of [undefined, 10_000]) {
-  t.test(`the newest saved data wins, even if it returns months later (deletionMS: ${deletionMS})`, async (t) => {
+  t.test(`the newest saved data wins, even if it returns weeks later (deletionMS: ${deletionMS})`, async (t) => {
     const disks = new Disks(t)
     await diverge(disks, deletionMS)
     disks.pass(7 * day)
     await disks.read('a')
     const a = await disks.start('a')
-    disks.pass(90 * day, a)
+    disks.pass(25 * day, a)
     t.strictSame(contentOf(await disks.start('b', [a])), merged)
     await until(() => a.map('m').size === 1 && a.map('m').get('mode') === 'new' && a.counter('c').value === 105)
   })

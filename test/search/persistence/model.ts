@@ -1,4 +1,5 @@
 import type { FindingCollector } from '../findings.js'
+import { dayMs } from './plan.js'
 import type { Rule } from './rules.js'
 
 /**
@@ -63,6 +64,12 @@ export class PersistenceModel {
   constructor(findings: FindingCollector<Rule>, hasOnePeer: boolean) {
     this.#hasOnePeer = hasOnePeer
     this.#findings = findings
+  }
+
+  /** Whether a file can be 30 days old or seem to be from the future, so that it is held until its peer has joined. */
+  get mayHaveOldFiles(): boolean {
+    const downtimeMs = this.downtimes.reduce((sum, { from, to }) => sum + to - from, 0)
+    return downtimeMs >= 30 * dayMs || this.clockJumps.some(({ ms }) => Math.abs(ms) > dayMs)
   }
 
   record(write: Write): void {

@@ -3,6 +3,7 @@ import { errorCodeOf, errorReason } from '../../../lib/common/thrown.js'
 import type { Table } from '../../../lib/gossip/tables/table.js'
 import type { SharedMap } from '../../../lib/maps/map.js'
 import { SharedRegistry } from '../../../lib/maps/shared.js'
+import type { PeerComponents } from '../../../lib/peer-components.js'
 import { getPeerPort } from '../../../lib/peer/port.js'
 import { Telepathine } from '../../../lib/telepathine.js'
 import type { VirtualClock } from '../../../simulation/world/clock.js'
@@ -57,6 +58,8 @@ export class PersistenceProgram {
   readonly #savedState = new MinimumState()
   #state: 'new' | 'starting' | 'ready' | 'stopped' | 'dead' = 'new'
   #readyAt = Infinity
+  /** The saved data that the peer must have once it is complete, if its files were too old to load at startup. */
+  #heldState: MinimumState | undefined
   #stopCount = 0
   /** The sequence number (`#stopCount`) of the latest `stop()` call that saved all of the peer's data. */
   #lastSavedStop = 0
@@ -113,7 +116,12 @@ export class PersistenceProgram {
   inspect(expected = new MinimumState()): void {
     const { host, model, label, persists } = this.#setup
     const now = this.#clock.now()
-    for (const { diedAt, confirmed } of persists && !host.wasFullSince(now - orphanFileMergeTimeoutMs)
+    if (this.#heldState !== undefined && this.#peer.isComplete) {
+      this.#minimumState.merge(this.#heldState)
+      this.#heldState = undefined
+    }
+    const mergesFiles = persists && this.#heldState === undefined
+    for (const { diedAt, confirmed } of mergesFiles && !host.wasFullSince(now - orphanFileMergeTimeoutMs)
       ? host.deadProcessData
       : []) {
       if (Math.max(diedAt, this.#readyAt) + orphanFileMergeTimeoutMs <= now) this.#minimumState.merge(confirmed)
@@ -146,10 +154,11 @@ export class PersistenceProgram {
 
   /** Returns a map's internal table, because the public API doesn't expose timestamps or tombstones. */
   #getTable(map: string): Table | undefined {
-    return (getPeerPort(this.#peer).getInstance(SharedRegistry) as SharedRegistry).tables.peer.gossip.tables.known(
-      'M',
-      map,
-    )
+    return this.#components.gossip.tables.known('M', map)
+  }
+
+  get #components(): PeerComponents {
+    return (getPeerPort(this.#peer).getInstance(SharedRegistry) as SharedRegistry).tables.peer as PeerComponents
   }
 
   #write(command: MapCommand): void {
@@ -201,7 +210,7 @@ export class PersistenceProgram {
 
   #start(): void {
     if (this.#state !== 'new' && this.#state !== 'stopped') return
-    const { host, persists } = this.#setup
+    const { host, model, persists } = this.#setup
     const saved = persists ? new MinimumState().merge(host.confirmed) : undefined
     const stops = this.#stopCount
     this.#state = 'starting'
@@ -209,7 +218,9 @@ export class PersistenceProgram {
       if (this.#stopCount !== stops) return
       this.#state = 'ready'
       this.#readyAt = this.#clock.now()
-      this.inspect(saved)
+      const isHeld = model.mayHaveOldFiles && this.#components.persistence?.state === 'held'
+      this.#heldState = isHeld ? saved : undefined
+      this.inspect(isHeld ? undefined : saved)
     })
   }
 
