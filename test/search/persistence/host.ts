@@ -9,6 +9,8 @@ export class DiskHost {
   readonly confirmed = new MinimumState()
   /** For each dead process, when it died and the data that it had confirmed as saved. */
   readonly deadProcessData: { readonly diedAt: number; readonly confirmed: MinimumState }[] = []
+  /** A power failure can zero part of an unsynced write, which the next peer can't distinguish from lost data. */
+  hasLostPower = false
   #fullUntil = -Infinity
 
   constructor(random: Random) {

@@ -90,6 +90,7 @@ export class PersistenceOperator {
         return this.#kill(slot, false)
       case 'powerOff':
         for (const each of onHost) this.#kill(each, true)
+        host.hasLostPower = true
         return host.disk.losePower()
       case 'await':
         return this.#awaitCalls(slot)

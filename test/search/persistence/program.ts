@@ -78,7 +78,10 @@ export class PersistenceProgram {
       counterHandoff,
     })
     this.#writerIds = new WriterIdWatcher(this.#peer, (event) => this.#onWriterIdEvent(event))
-    this.#peer.on('error', (error) => this.#checkError('the peer', error, errorCodeOf(error) === 'ENOSPC'))
+    this.#peer.on('error', (error) => {
+      const isDamage = setup.host.hasLostPower && error.message.includes('is damaged or incomplete')
+      this.#checkError('the peer', error, isDamage || errorCodeOf(error) === 'ENOSPC')
+    })
     const open = (name: MapName) => this.#peer.map<string>(name, { deletionMS: deletionMsByMap[name] })
     this.#maps = { plain: open('plain'), brief: open('brief') }
     log(`${label} is the process of peer ${machine.index}`)

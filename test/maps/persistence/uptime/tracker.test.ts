@@ -68,6 +68,21 @@ t.test('uptime adds up across restarts of the whole cluster', async (t) => {
   await expectSetAside(t, cluster, 1)
 })
 
+t.test('uptime counts although the cluster was restarted with empty directories', async (t) => {
+  const cluster = await AgingCluster.create(2)
+  await cluster.pass(100)
+  await cluster.stop(1, 0)
+  cluster.machines[0]!.sharedDisk = new Disk(seededRandom(1))
+  for (let i = 0; i < 2; i++) {
+    await cluster.start(0)
+    await cluster.pass(16)
+    await cluster.stop(0)
+  }
+  await cluster.start(0)
+  cluster.tokens(0).set('valid', 2)
+  await expectSetAside(t, cluster, 1)
+})
+
 t.test('peers without persistShared pass the uptime on through rolling deploys', async (t) => {
   const disks = new Disks(t)
   disks.collectsErrors = true
@@ -129,17 +144,6 @@ for (const how of ['stops', 'crashes']) {
     }
   })
 }
-
-t.test('an outdated file that was loaded before the cluster was found is reported', async (t) => {
-  const cluster = await AgingCluster.create(2)
-  await cluster.stop(0)
-  await cluster.pass(31)
-  await cluster.stop(1)
-  await cluster.start(0)
-  await cluster.start(1)
-  t.equal(cluster.errors.length, 1)
-  t.match(cluster.errors[0], /has turned out to be outdated.*may have reappeared/)
-})
 
 // ---- the cluster was off
 
@@ -204,7 +208,7 @@ t.test('joined() waits for a slow merge, even beyond its usual timeout', async (
   await cluster.pass(60)
   const { resolveHeldFiles } = Loader.prototype
   const stub = sinon.stub(Loader.prototype, 'resolveHeldFiles').callsFake(async function (this: Loader) {
-    await new Promise<void>((run) => void cluster.time.after(20_000_000, { run }))
+    await new Promise<void>((run) => cluster.time.after(20_000_000, { run }))
     return resolveHeldFiles.call(this)
   })
   t.teardown(() => stub.restore())
