@@ -191,7 +191,9 @@ export class SearchProgram {
       })
     // The model checks that a fault justifies either report.
     if (await takeLostWritesWarning(this.#peer.name)) this.#env.report({ is: 'unshared' })
-    else if (error !== undefined) this.#env.report({ is: 'unconfirmed', message: String(error) })
+    // Slow handlers can hold up a push for longer than a shutdown waits. The `pushRuns` rule covers that.
+    else if (error !== undefined && !/^shutdown lost [^;,]*accepted push/.test(error.message))
+      this.#env.report({ is: 'unconfirmed', message: String(error) })
     this.#env.report({ is: 'stopped', view: this.#readView() })
   }
 
