@@ -1,6 +1,6 @@
 import t from 'tap'
+import { dayMs } from '../../../../lib/gossip/tables/tombstone-ttl.js'
 import {
-  dayMs,
   decodeUptime,
   encodeUptime,
   extendUptime,
