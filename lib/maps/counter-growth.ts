@@ -123,10 +123,8 @@ export class CounterGrowthMonitor {
 
   #describeUsage({ view, tables, lastWrites, writerIds }: Gossip): string | undefined {
     if (this.#oversizedCounter !== undefined) {
-      return (
-        `the counter ${describeValue(this.#oversizedCounter.name)} has ${this.#totals.countShares(this.#oversizedCounter)} of at ` +
-        `most ${maxShares} shares`
-      )
+      const count = this.#totals.countShares(this.#oversizedCounter)
+      return `the counter ${describeValue(this.#oversizedCounter.name)} has ${count} of at most ${maxShares} shares`
     }
     const { valueBytes, limitBytes } = tables.stats
     // If every restart adds shares to the `persistShared` directory, warn regardless of the cluster's size, because the

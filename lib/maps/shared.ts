@@ -165,8 +165,10 @@ export class SharedRegistry implements PeerObserver {
 
   /** Returns the total numbers of map entries, counter shares and presence entries. */
   countEntries(): { map: number; counter: number; presence: number } {
-    const count = (kind: 'M' | 'C'): number => [...this.#store.ofKind(kind)].reduce((sum, { size }) => sum + size, 0)
-    return { map: count('M'), counter: count('C'), presence: this.presenceTracker.size }
+    let [map, counter] = [0, 0]
+    for (const table of this.#store.ofKind('M')) map += table.size
+    for (const table of this.#store.ofKind('C')) counter += this.tables.totals.countShares(table)
+    return { map, counter, presence: this.presenceTracker.size }
   }
 
   /** The memory used by maps and counters, and the limit that applies to it. */

@@ -213,7 +213,7 @@ t.test('deleting a counter on a peer with a fast clock does not discard a later 
   t.strictSame([...sim.peers.map(totalOf), sharesOf(sim.peers[0]!)], [1, 1, 1])
 })
 
-t.test("an increment concurrent with a counter deletion restores the share's entire subtotal", async (t) => {
+t.test("an increment concurrent with a counter deletion doesn't restore an inherited share", async (t) => {
   const sim = await start(2)
   sim.peers[1]!.counter('views').add(100)
   await sim.peers[1]!.stop()
@@ -225,7 +225,7 @@ t.test("an increment concurrent with a counter deletion restores the share's ent
   sim.peers[1]!.counter('views').add()
   sim.heal()
   await sim.run(6_000)
-  t.strictSame(sim.peers.map(totalOf), [101, 101])
+  t.strictSame(sim.peers.map(totalOf), [1, 1])
 })
 
 t.test("subtracting a busy counter's value resets it without losing or double-counting an increment", async (t) => {

@@ -1,5 +1,5 @@
 /**
- * Makes `counter.delete()` subtract exactly the amounts that the deleting peer has seen. ALGORITHM.md has the invariant.
+ * Makes `counter.delete()` subtract exactly the amounts that the deleting peer has seen; see ALGORITHM.md.
  *
  * A share is deleted with a *reset*: a tombstone with the timestamp and the amount of the version that was seen. A
  * concurrent increment wins over it, so any peer that has both turns the reset into an *offset*, a second entry that

@@ -21,7 +21,10 @@ export class CounterProgram {
 
   constructor(setup: ProgramSetup) {
     this.setup = setup
-    setup.peer.on('error', (error) => this.#onError(error, false)).start()
+    // A disk can be outdated, or damaged by a power failure. The totals show whether that loses anything.
+    setup.peer
+      .on('error', (error) => this.#onError(error, errorCodeOf(error) === 'ERR_VALUE' && 'path' in error))
+      .start()
   }
 
   add(name: string): void {
