@@ -55,8 +55,8 @@ export function isResettable(table: Table, row: number): boolean {
 }
 
 /** Fills in the fields between a reset's header and its amount. */
-export function writeResetFields(record: BorrowedBytes, deletedAt: number, ttlMs: number): void {
-  let time = Math.floor(deletedAt / deletionTimeTicks)
+export function writeResetFields(record: BorrowedBytes, timestamp: number, ttlMs: number): void {
+  let time = Math.floor(timestamp / deletionTimeTicks)
   for (let i = 4; i >= 0; i--, time = Math.floor(time / 256)) record[recordHeaderBytes + i] = time % 256
   record[resetHeaderBytes - 1] = ttlMs / dayMs
 }

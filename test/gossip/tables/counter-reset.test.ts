@@ -184,7 +184,7 @@ t.test('entries that arrive in any order never produce a total that is not a sum
     for (const each of actions) {
       if (each === 'add') {
         writer.counter('c').add(added + 1)
-        added += added + 1
+        added = 2 * added + 1
       } else if (each === 'delete') {
         deleted |= deleter.counter('c').value
         deleter.counter('c').delete()

@@ -69,7 +69,7 @@ function inject(random: Random, fault: Fault, peers: readonly number[]): Step[] 
       return [{ op: 'stall', peer, ms: oneOf(50, 1_000, 8_000) }]
     case 'sleep':
       return [{ op: 'sleep', ms: oneOf(hourMs, 13 * hourMs, 3 * dayMs, 20 * dayMs) }]
-    case 'forget':
+    default:
       return [{ op: 'forget', peers: some, ms: oneOf(31, 60) * dayMs }]
   }
 }
