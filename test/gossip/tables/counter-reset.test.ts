@@ -167,11 +167,25 @@ t.test("a reset that the writer has evicted doesn't apply to its next share", as
     await captureWarnings(async () => {
       pass(1_000)
       for (let i = 0; i < 200; i++) writer.map('m').delete(`key ${i}`)
-      pass(ms)
+      pass(1_000 + ms)
     })
     t.strictSame(entriesOf(writer), [])
     counter.add(1)
     t.equal(merge(other, entriesOf(writer)), 1)
+  }
+})
+
+t.test("deleted increments don't reappear if an offset's entry arrives before its share's", async (t) => {
+  for (const offsetState of ['replaced', 'deleted'] as const) {
+    const { writer, other, counter } = pairWithOffset()
+    const third = new Telepathine(0)
+    counter.add(2)
+    merge(third, entriesOf(writer))
+    third.counter('c').delete()
+    if (offsetState === 'replaced') counter.add(4)
+    merge(writer, entriesOf(third))
+    const offsets = entriesOf(writer).filter(({ key }) => key[0] === '-'.charCodeAt(0))
+    t.strictSame([other.counter('c').value, merge(other, offsets)], [1, 0], offsetState)
   }
 })
 
