@@ -70,9 +70,21 @@ t.test('a reader that falls 64 MB behind gets the buffered items and then ERR_OV
     if (item < 100) await stream.next()
   }
   const { items, error } = await readAll(stream)
-  t.strictSame(items, range(164).slice(100))
-  t.match(error, { code: 'ERR_OVERLOAD', message: /64 MB behind \(64 items\).*buffer option/ })
+  t.strictSame(items, range(165).slice(100))
+  t.match(error, { code: 'ERR_OVERLOAD', message: /64 MB behind \(65 items\).*buffer option/ })
   t.strictSame([closed(), stream.missed, (await stream.next()).done], [1, 0, true])
+})
+
+t.test('the limit applies to the memory of decoded values, which can far exceed their encoded size', async (t) => {
+  const circular: unknown[] = []
+  circular.push(circular, circular)
+  const objects = range(100_000).map(() => ({}))
+  for (const data of [objects, new Set(objects), new Map(objects.entries()), circular]) {
+    const { stream, push } = streamOf()
+    for (const _ of range(10)) push({ data } as never, 100_000)
+    await nextTurn()
+    t.match((await readAll(stream)).error, { code: 'ERR_OVERLOAD' })
+  }
 })
 
 t.test('a stream that ends before its reader is found to be too slow closes once, without an error', async (t) => {
