@@ -32,10 +32,10 @@ const seriesCount = 8
 /** The unit of a reset's time of deletion, which fits in five bytes. */
 const deletionTimeTicks = 2 ** 16
 /**
- * A reset stops applying this long before it expires, to allow for clock skew. After that, the writer might forget it,
- * and start a new series without canceling it.
+ * A reset is kept this much longer than it applies, to allow for clock skew. Once the writer has forgotten it, the
+ * writer starts a new series without canceling it.
  */
-const resetMarginMs = dayMs / 2
+export const resetMarginMs = dayMs / 2
 
 export function offsetKeyOf(writerId: string): string {
   return `-${writerId}`
@@ -156,5 +156,5 @@ function readDeletionTime(reset: Uint8Array): number {
 
 function readEnd(reset: Uint8Array): number {
   const ttlMs = (reset[resetHeaderBytes - 1] as number) * dayMs
-  return Math.max(readTimestamp(reset), readDeletionTime(reset)) + (ttlMs - resetMarginMs) * ticksPerMs
+  return Math.max(readTimestamp(reset), readDeletionTime(reset)) + ttlMs * ticksPerMs
 }

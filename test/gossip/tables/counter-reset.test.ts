@@ -145,13 +145,23 @@ t.test("an absent peer's offset doesn't apply to a counter that was deleted and 
   }
 })
 
+t.test('a deletion stays exact until the end of its lifetime', async (t) => {
+  const { writer, other, counter, pass } = offlinePair()
+  counter.add(1_000)
+  merge(other, entriesOf(writer))
+  other.counter('c').delete()
+  pass(30 * dayMs - 1_000)
+  counter.add(1)
+  t.equal(merge(writer, entriesOf(other)), 1)
+})
+
 t.test("a reset that a peer keeps for too long doesn't apply to a later share", async (t) => {
   for (const ms of remainders) {
     const { writer, other, counter, pass } = offlinePair()
     counter.add(1_000)
     counter.delete()
     merge(other, entriesOf(writer))
-    pass(30 * dayMs + ms)
+    pass(30.5 * dayMs + ms)
     t.strictSame(entriesOf(writer), [])
     counter.add(1)
     t.equal(merge(other, entriesOf(writer)), 1)
