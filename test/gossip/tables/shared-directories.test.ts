@@ -64,6 +64,7 @@ t.test('deletions are evicted once a shared directory no longer needs them', asy
   await peer.flushShared()
   for (let i = 0; i < 2_000; i++) peer.map('m').delete(`key ${i}`)
   t.equal(statsOf(peer).evicted, 0)
+  t.match(disks.warnings, [/more memory than their budget of 16384 bytes/])
   disks.pass(500_000, peer)
   t.ok(statsOf(peer).deletionBytes <= smallBudget.maxSharedBytes / 4)
 })
