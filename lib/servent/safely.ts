@@ -1,4 +1,5 @@
 import { isThenable } from '../common/arguments.js'
+import { inContextCopy } from '../common/async/context.js'
 import type { EventEmitter } from 'node:events'
 
 /**
@@ -12,7 +13,7 @@ export function emitSafely(
   onError: (error: unknown) => void,
 ): boolean {
   const listeners = emitter.rawListeners(event)
-  for (const listener of listeners) callSafely(() => listener.apply(emitter, values), onError)
+  for (const listener of listeners) callSafely(() => inContextCopy(() => listener.apply(emitter, values)), onError)
   return listeners.length > 0
 }
 

@@ -12,6 +12,7 @@ import { FileInput, FileOutput } from '../../lib/files/index.js'
 import { Telepathine } from '../../lib/index.js'
 import { getPeerPort } from '../../lib/peer/port.js'
 import { pubsub } from '../../lib/pubsub/index.js'
+import { Servent } from '../../lib/servent/index.js'
 import { Dispatcher, openQueue } from '../../lib/work/index.js'
 import { hosted, writeFiles } from '../apps/fixtures/hosts.js'
 import { on, serve } from '../netcluster/fixtures/channels.js'
@@ -141,6 +142,30 @@ t.test("an error listener does not inherit a store from a dispatcher's failed co
   await seen.check(t)
 })
 
+t.test('start and stop listeners inherit the context of the call that caused the event', async (t) => {
+  const peer = new Telepathine(0)
+  const stores: unknown[] = []
+  for (const event of ['start', 'start', 'stop']) {
+    peer.on(event, () => {
+      stores.push(tenant.getStore())
+      tenant.enterWith('listener')
+    })
+  }
+  await tenant.run('starter', () => peer.start().ready())
+  await tenant.run('stopper', () => peer.stop())
+  t.strictSame(stores, ['starter', 'starter', 'stopper'])
+})
+
+t.test("a servent's listener does not inherit a store that an earlier listener entered", async (t) => {
+  const seen = new Sightings()
+  const a = await started(t)
+  const [sender, receiver] = [a, await started(t, a.name)].map((peer) => new Servent({ peer })) as [Servent, Servent]
+  for (const name of ['first', 'second']) receiver.on('message', seen.entering(name))
+  sender.on('peer', () => sender.broadcast('message'))
+  for (const servent of [sender, receiver]) servent.listen()
+  await seen.check(t)
+})
+
 t.test("emit() calls listeners in its caller's async context, as in Node.js", async (t) => {
   const peer = new Telepathine(0)
   const stores = [undefined, { async: true }].map(
@@ -237,7 +262,10 @@ t.test('file sharing listeners do not inherit the async context of a request or 
   let written = 0
   const shares = tenant.run('red', () => [
     new FileInput(a, from).on('shared', seen.entering('shared')),
-    new FileOutput(b, to).on('written', seen.entering('written')).on('written', () => written++),
+    new FileOutput(b, to)
+      .on('written', seen.entering('written'))
+      .on('written', seen.of('written again'))
+      .on('written', () => written++),
   ])
   await until(() => written === names.length)
   await seen.check(t)

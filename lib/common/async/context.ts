@@ -1,4 +1,5 @@
 import { AsyncResource } from 'node:async_hooks'
+import type { EventEmitter } from 'node:events'
 
 const asyncResourceType = 'telepathine'
 
@@ -31,6 +32,21 @@ export function takeEmptyContext(): AsyncResource {
   // Each run gets its own resource, or a store set by `enterWith` would leak into later runs.
   if (resourcePool.length === 0) rootResource.runInAsyncScope(refillResourcePool)
   return resourcePool.pop() as AsyncResource
+}
+
+/** Runs a function in a copy of the current async context, so that a store that it enters doesn't leak out. */
+export function inContextCopy<R>(run: () => R): R {
+  return new AsyncResource(asyncResourceType).runInAsyncScope(run)
+}
+
+/** Like `emitter.emit()`, but each listener starts with an empty async context. */
+export function emitOutsideRequest<Events extends Record<keyof Events, unknown[]>, Name extends keyof Events & string>(
+  emitter: EventEmitter<Events>,
+  name: Name,
+  ...values: Events[Name]
+): void {
+  for (const listener of (emitter as EventEmitter).rawListeners(name))
+    outsideRequest(() => Reflect.apply(listener, emitter, values))
 }
 
 function refillResourcePool(): void {
