@@ -31,15 +31,18 @@ function checkDirectories() {
   if (!existsSync(directory) || !readdirSync(directory).some((name) => name.endsWith('.shared'))) {
     fail(`no saved data in ${directory}; pass a peer's persistShared directory`)
   }
+  // Only the first start reports a damaged file, so a retry would otherwise succeed with data missing.
+  const damaged = readdirSync(directory).find((name) => name.endsWith('.damaged'))
+  if (damaged) fail(`${directory} has the damaged file ${damaged}; restore a backup, or delete it to copy what is left`)
   // A second run into the same directory would double the counters.
   if (existsSync(newDirectory)) fail(`${newDirectory} already exists; pass a path that doesn't exist yet`)
 }
 
 async function collapse(from, to) {
   // Only `change` events include expiry times, so load the data once to learn which maps to listen to.
-  const listing = await new Telepathine(0, [], from).start().joined()
+  const listing = await createPeer(from).start().joined()
   await listing.stop()
-  const source = new Telepathine(0, [], from)
+  const source = createPeer(from)
   const expiries = new Map()
   for (const name of listing.mapNames()) {
     source.map(name).on('change', (key, value, by, expiresAt) => expiries.set(`${name}\0${key}`, expiresAt))
@@ -47,7 +50,7 @@ async function collapse(from, to) {
   await source.start().joined()
 
   mkdirSync(to.persistShared) // Throws if a concurrent run has created it.
-  const target = await new Telepathine(0, [], to).start().joined()
+  const target = await createPeer(to).start().joined()
   for (const name of source.mapNames()) {
     for (const [key, value] of source.map(name)) target.map(name).set(key, value, expiries.get(`${name}\0${key}`))
   }
@@ -58,6 +61,11 @@ async function collapse(from, to) {
   await target.flushShared()
   console.log('Copied maps:', target.mapNames().length, 'counters:', target.counterNames().length)
   await Promise.all([source.stop(), target.stop()])
+}
+
+// A peer starts even if it can't load all of its files, and reports that with an `error` event.
+function createPeer(options) {
+  return new Telepathine(0, [], options).on('error', (error) => fail(error.message))
 }
 
 function fail(message, exitCode = 1) {

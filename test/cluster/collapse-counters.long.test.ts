@@ -1,5 +1,5 @@
 /** Tests examples/collapse-counters.js. */
-import { existsSync, mkdirSync, readFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import type { Telepathine } from '../../lib/index.js'
@@ -45,6 +45,17 @@ t.test('the script copies keys and values above the default size limits, and kee
   await disks.run((peer) => peer.map('m').set(key, 'x'.repeat(length)), 'a', options)
   t.match(await collapse(t, disks.path('a'), disks.path('new'), 'shop'), { exitCode: 0, stderr: /^$/ })
   t.equal(String((await disks.run(undefined, 'new', options))[key]).length, length)
+})
+
+t.test('the script fails on a damaged file, and again when it is retried', async (t) => {
+  const disks = new Disks(t)
+  await disks.run((peer) => peer.map('m').set('key', 'x'.repeat(10_000)))
+  const [file] = disks.files() as [string]
+  const bytes = readFileSync(file)
+  writeFileSync(file, bytes.fill(0, 5_000, 5_001))
+  for (const stderr of [/is damaged or incomplete/, /has the damaged file/])
+    t.match(await collapse(t, disks.path('a'), disks.path('new')), { exitCode: 1, stdout: /^$/, stderr })
+  t.notOk(existsSync(disks.path('new')))
 })
 
 t.test('the script reports invalid arguments without creating the target directory', async (t) => {
