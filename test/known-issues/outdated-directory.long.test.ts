@@ -22,9 +22,29 @@ t.test('known issue: Outdated directory starts first', async (t) => {
   t.match(errors[0], /has turned out to be outdated.*may have reappeared/)
   t.equal((await restart([1], [0])).keys, 'valid', 'it stays deleted if the newer directory starts first')
   t.equal((await restart([0, 1])).keys, 'valid', 'it stays deleted if both start together')
+
+  const offline = await AgingCluster.create(2)
+  await offline.revokeWithout(1)
+  await offline.pass(31)
+  offline.network.partition([0], [1])
+  offline.clients.add(1)
+  await offline.start(1)
+  await offline.run(60_000)
+  offline.network.heal()
+  await offline.run(30_000)
+  t.strictSame([offline.keys(0), offline.errors.length], ['revoked,valid', 1], 'it returns after a minute offline')
 })
 
 t.test('known issue: Outdated directory goes unnoticed', async (t) => {
+  const cutOff = await AgingCluster.create(2)
+  cutOff.network.partition([0], [1])
+  cutOff.tokens(0).delete('revoked')
+  await cutOff.pass(31)
+  await cutOff.stop(1)
+  cutOff.network.heal()
+  await cutOff.start(1)
+  t.strictSame([cutOff.keys(0), cutOff.errors], ['revoked,valid', []], 'its peer kept running while it was cut off')
+
   const previous = await loadRelease(await releasedPackage())
   /** The release of the peer that keeps running, and of the one that returns. */
   const cases = {

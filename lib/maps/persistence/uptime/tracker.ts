@@ -13,7 +13,7 @@ import { decodeUptime, encodeUptime, extendUptime, mergeUptimes, type Uptime } f
  */
 const uptimeKey = systemKey('vuptime')
 /** Enough for the longest valid record. */
-const maxRecordBytes = 512
+const maxRecordBytes = 1_024
 
 /**
  * Keeps a peer's record of its cluster's uptime, and exchanges it with the other peers. Peers without `persistShared`
@@ -22,7 +22,7 @@ const maxRecordBytes = 512
  */
 export class UptimeTracker implements PeerObserver {
   /** Called when another peer's record has added days to this one. */
-  onNewDays: ((before: Uptime, after: Uptime) => void) | undefined
+  onNewDays: (() => void) | undefined
   readonly #peer: SharedDataDeps
   #uptime: Uptime = { time: 0, days: [] }
   /** When `#uptime` was last brought up to date. Undefined unless the peer is running. */
@@ -50,7 +50,7 @@ export class UptimeTracker implements PeerObserver {
     const after = (this.#uptime = mergeUptimes(before, other))
     const hasNewDays = after.days.some((day) => !before.days.includes(day))
     if (hasNewDays || !this.#isPublishing) this.#publish()
-    if (hasNewDays) this.onNewDays?.(before, after)
+    if (hasNewDays) this.onNewDays?.()
   }
 
   /** Adds what the live members know. One that has published no record has at least run since it started. */

@@ -4,8 +4,10 @@
  */
 import { dayMs, longTombstoneTtlMs } from '../../../gossip/tables/tombstone-ttl.js'
 
-/** A tombstone expires only after the cluster has run on this many more days, so earlier days don't matter. */
-const maxDays = longTombstoneTtlMs / dayMs
+/** A tombstone expires only after the cluster has run on this many more days. */
+const tombstoneDays = longTombstoneTtlMs / dayMs
+/** The earlier half shows whether a file was outdated when it was merged, for as long as a partition may last. */
+const maxDays = 2 * tombstoneDays
 /** Keeps all arithmetic on times exact. */
 const maxTimeMs = 2 ** 50
 
@@ -19,9 +21,12 @@ export interface Uptime {
   readonly days: readonly number[]
 }
 
-/** Whether the cluster has run for long enough to have forgotten deletions that a file saved at `time` is missing. */
-export function isOutdated(time: number, { days }: Uptime): boolean {
-  return days.filter((day) => day > toDay(time)).length >= maxDays
+/**
+ * Whether the cluster has run for long enough to have forgotten deletions that a file saved at `time` is missing. Days
+ * after `mergedAt` don't count, because the file's data was in a running peer by then.
+ */
+export function isOutdated(time: number, { days }: Uptime, mergedAt = Infinity): boolean {
+  return days.filter((day) => day > toDay(time) && day <= toDay(mergedAt)).length >= tombstoneDays
 }
 
 /** Returns the record after the cluster has run for another `ms`. */

@@ -25,13 +25,13 @@ t.test('separate periods add up, overlapping ones count once, and downtime does 
 })
 
 t.test('a record stays small however long the cluster runs, and survives encoding', async (t) => {
-  t.strictSame(encodeUptime(ran(0, 1e6)), [1e6 * dayMs, 1e6 - 29, 1e6])
+  t.strictSame(encodeUptime(ran(0, 1e6)), [1e6 * dayMs, 1e6 - 59, 1e6])
   const uptime = [ran(3, 0), ran(5, 2), ran(9, 0)].reduce(mergeUptimes)
   t.strictSame(encodeUptime(uptime), [9 * dayMs, 3, 3, 5, 7, 9, 9])
   t.strictSame(decodeUptime(encodeUptime(uptime)), uptime)
 })
 
 t.test('an invalid record is ignored', async (t) => {
-  const invalid = [undefined, 5, [], [dayMs, 1], [-1], [0.5], ['1'], [2 ** 53], [dayMs, 1, 2], Array(63).fill(0)]
+  const invalid = [undefined, 5, [], [dayMs, 1], [-1], [0.5], ['1'], [2 ** 53], [dayMs, 1, 2], Array(123).fill(0)]
   for (const numbers of invalid) t.equal(decodeUptime(numbers), undefined, JSON.stringify(numbers))
 })
