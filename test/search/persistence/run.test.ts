@@ -10,7 +10,7 @@ import { loweredPersistenceThresholds } from '../thresholds.js'
 
 t.test('fixed random seeds exercise every persistence rule and threshold, and find no violations', async (t) => {
   const total = new Tally()
-  for (const seed of [2, 4, 10, 27, 38, 45, 49, 58]) {
+  for (const seed of [2, 4, 10, 27, 38, 45, 49, 56, 58]) {
     const { findings, tally } = await run(generatePlan(seed))
     t.strictSame(findings, [], `seed ${seed}`)
     total.merge(tally)
