@@ -6,7 +6,6 @@ import { Writer } from '../../gossip/wire/bytes.js'
 import type { SharedDataDeps } from '../shared-tables.js'
 import { type FrameMetadata, writeFrame } from './frames.js'
 import type { RowsByTable } from './unsaved-keys.js'
-import type { DataAge } from './uptime/data-age.js'
 import type { UptimeTracker } from './uptime/tracker.js'
 import { encodeUptime } from './uptime/uptime.js'
 
@@ -21,10 +20,8 @@ export class FileEncoder {
   bytes = 0
   readonly #peer: PersistencePeer
   readonly #fileId: Pick<FrameMetadata, 'run' | 'file'>
-  readonly #age: DataAge | undefined
 
-  constructor(peer: PersistencePeer, id: Pick<FrameMetadata, 'run' | 'file'>, age?: DataAge) {
-    this.#age = age
+  constructor(peer: PersistencePeer, id: Pick<FrameMetadata, 'run' | 'file'>) {
     this.#peer = peer
     this.#fileId = id
   }
@@ -64,8 +61,7 @@ export class FileEncoder {
     const { name, gossip, clock, uptime } = this.#peer
     gossip.signWrites()
     const now = clock.now()
-    const wall = Math.floor(clock.wall())
-    const times = { now: Math.floor(now), wall, uptime: encodeUptime(uptime.read()), ...this.#age?.metadata(wall) }
+    const times = { now: Math.floor(now), wall: Math.floor(clock.wall()), uptime: encodeUptime(uptime.read()) }
     const { cluster } = gossip.view.config
     const metadata = { cluster, ...this.#fileId, ...times, signed: gossip.tables.isSigned || undefined }
     return { encoder: new EntryEncoder(name), now, metadata }

@@ -34,8 +34,6 @@ export interface FrameMetadata {
   readonly wall: number
   /** The days on which the cluster has run; see `uptime/uptime.ts`. Optional, and not validated by the scanner. */
   readonly uptime?: unknown
-  /** The Unix time of the data, if it isn't simply `wall`; see `uptime/data-age.ts`. Not validated by the scanner. */
-  readonly changed?: unknown
   /** Whether the entries carry proofs of their writers' signatures. */
   readonly signed?: true | undefined
   /** Marks the last frame of a snapshot. */

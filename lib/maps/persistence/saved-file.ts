@@ -57,16 +57,6 @@ export class SavedFile {
     return decodeUptime(this.lastMetadata?.uptime) ?? { time: this.lastMetadata?.wall ?? 0, days: [] }
   }
 
-  /** The Unix time at which the data was last written to, or was known to be up to date. */
-  get changedAt(): number | undefined {
-    return this.hasInheritedAge ? (this.lastMetadata?.changed as number) : this.lastMetadata?.wall
-  }
-
-  /** Whether the file's run was never complete, so that `uptime` is that of the files it had loaded. */
-  get hasInheritedAge(): boolean {
-    return Number.isSafeInteger(this.lastMetadata?.changed)
-  }
-
   /** Never rejects. */
   async close(): Promise<void> {
     await this.#handle.close().catch(() => undefined)

@@ -36,12 +36,14 @@ export class UptimeTracker implements PeerObserver {
 
   /** Returns the record up to now. */
   read(): Uptime {
-    const { clock } = this.#peer
+    const { clock, gossip } = this.#peer
     const [uptime, updatedAt] = [this.#uptime, this.#updatedAt]
     // A running peer ignores the system clock, because other peers wouldn't learn of a jump.
     if (updatedAt === undefined) return (this.#uptime = mergeUptimes(uptime, { time: clock.wall(), days: [] }))
     this.#updatedAt = clock.now()
-    return (this.#uptime = extendUptime(uptime, this.#updatedAt - updatedAt))
+    const extended = extendUptime(uptime, this.#updatedAt - updatedAt)
+    // A peer that is still looking for its cluster, such as an offline client, doesn't show that the cluster has run.
+    return (this.#uptime = gossip.view.isComplete ? extended : { ...extended, days: uptime.days })
   }
 
   /** Adds a record from a file or another peer, and publishes the result if it has new days. */

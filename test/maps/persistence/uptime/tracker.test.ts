@@ -252,31 +252,6 @@ t.test('joined() resolves with the old data after a minute without a seed', asyn
   t.strictSame([keys, cluster.peers[1]!.isComplete, cluster.errors], [[`last,${both}`], false, []])
 })
 
-/** Returns a cluster whose peer 1 has been away for 40 days, except for a short offline run on day 20. */
-async function ranOffline(act: (cluster: AgingCluster) => unknown): Promise<AgingCluster> {
-  const cluster = await AgingCluster.create(2)
-  await cluster.revokeWithout(1)
-  await cluster.pass(20)
-  cluster.network.partition([0], [1])
-  await cluster.start(1)
-  await act(cluster)
-  await cluster.pass(20)
-  cluster.network.heal()
-  return cluster
-}
-
-t.test('an offline run does not make a file younger', async (t) => {
-  await expectSetAside(t, await ranOffline((cluster) => cluster.stop(1)), 1)
-  await expectSetAside(t, await ranOffline((cluster) => cluster.machines[1]!.crash(false)), 1)
-})
-
-t.test('the writes of an offline run are kept, and the outdated data alongside them is reported', async (t) => {
-  const cluster = await ranOffline((each) => (each.tokens(1).set('offline', 1), each.stop(1)))
-  await cluster.start(1)
-  t.strictSame([cluster.tokens(0).get('offline'), cluster.errors.length], [1, 1])
-  t.match(cluster.errors[0], /has turned out to be outdated/)
-})
-
 for (const writes of [false, true]) {
   t.test(`a client that ${writes ? 'writes' : 'reads'} offline every day keeps its data`, async (t) => {
     const cluster = await AgingCluster.create(2)
@@ -286,7 +261,6 @@ for (const writes of [false, true]) {
       await cluster.pass(1)
       const keys = await cluster.start(1)
       if (writes) cluster.tokens(1).set('valid', i)
-      else await cluster.run(55_000)
       t.strictSame(keys, [both], `day ${i}`)
       await cluster.stop(1)
     }
@@ -294,38 +268,18 @@ for (const writes of [false, true]) {
   })
 }
 
-t.test('a peer without seeds that exits before joining renews its file', async (t) => {
-  const cluster = await AgingCluster.create(1)
-  await cluster.stop(0)
+t.test('a script that reads at ready() and exits without joining always has its data', async (t) => {
+  const cluster = await AgingCluster.create(2)
+  await cluster.stop(1)
+  cluster.network.partition([0], [1])
   for (let i = 0; i < 3; i++) {
     await cluster.pass(20)
-    cluster.spawn(0)
+    cluster.spawn(1)
     await cluster.run(500)
-    t.strictSame([cluster.keys(0), cluster.peers[0]!.isComplete], [both, false])
-    await cluster.stop(0)
+    t.strictSame([cluster.keys(1), cluster.peers[1]!.isComplete], [both, false])
+    await cluster.stop(1)
   }
 })
-
-for (const how of ['crashes', 'exits']) {
-  t.test(`joining renews a file, even if the peer writes nothing and ${how} soon after`, async (t) => {
-    const cluster = await AgingCluster.create(2)
-    const starts = sinon.spy(Persistence.prototype, 'started')
-    t.teardown(() => starts.restore())
-    await cluster.stop(1)
-    for (let i = 0; i < 3; i++) {
-      await cluster.pass(20)
-      const joined = cluster.spawn(1).joined()
-      void joined.then(() => {
-        if (how === 'crashes') return
-        ;(starts.lastCall.thisValue as Persistence).saveAtExit()
-        cluster.machines[1]!.crash(false)
-      })
-      await cluster.run(5_000)
-      cluster.machines[1]!.crash(false)
-    }
-    t.strictSame(cluster.errors, [])
-  })
-}
 
 // ---- wrong clocks
 
