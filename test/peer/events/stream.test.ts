@@ -81,10 +81,18 @@ t.test('the limit applies to the memory of decoded values, which can far exceed 
   const objects = range(100_000).map(() => ({}))
   for (const data of [objects, new Set(objects), new Map(objects.entries()), circular]) {
     const { stream, push } = streamOf()
-    for (const _ of range(10)) push({ data } as never, 100_000)
+    for (const _ of range(12)) push({ data } as never, 100_000)
     await nextTurn()
     t.match((await readAll(stream)).error, { code: 'ERR_OVERLOAD' })
   }
+})
+
+t.test('an array of numbers counts only once toward the limit', async (t) => {
+  const { stream, push } = streamOf()
+  const data = range(100_000).map((i) => i + 0.5)
+  for (const _ of range(60)) push({ data } as never, 9 * data.length)
+  await nextTurn()
+  t.equal(stream.hasEnded, false)
 })
 
 t.test('a stream that ends before its reader is found to be too slow closes once, without an error', async (t) => {
