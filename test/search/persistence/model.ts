@@ -23,6 +23,8 @@ export interface Write {
   readonly endsAt: number
   readonly tombstoneMs: number
   readonly agesInDowntime: boolean
+  /** Whether the writer's files may have been held, so that the write didn't replace the value in them. */
+  readonly mayPrecedeLoad: boolean
 }
 
 /** The state that a program reads through the public API. */
@@ -41,6 +43,12 @@ export class MinimumState {
 
   add(write: Write): void {
     if (write.stamp > (this.writes.get(write.key)?.stamp ?? 0)) this.writes.set(write.key, write)
+  }
+
+  withoutTombstonesBefore(at: number): MinimumState {
+    const state = new MinimumState().merge(this)
+    for (const [key, { endsAt }] of this.writes) if (endsAt < at) state.writes.delete(key)
+    return state
   }
 
   merge(other: MinimumState): this {
@@ -107,8 +115,8 @@ export class PersistenceModel {
         read === undefined ? this.#earliestTombstoneTime(write) <= now : write === read,
       )
       // Once a tombstone is gone, another peer can restore an overwritten value. However, a peer must never restore
-      // such a value from its own files.
-      const isFromOwnFile = this.#hasOnePeer && read !== undefined && read.at < least.at
+      // such a value from files that it had loaded before the write.
+      const isFromOwnFile = this.#hasOnePeer && read !== undefined && read.at < least.at && !least.mayPrecedeLoad
       const isExcused = !holds && !isFromOwnFile && candidates.some((write) => this.#mayHaveLostTombstone(write, now))
       if (isExcused) tally.addAll('excused', { [rule]: 1 })
       else

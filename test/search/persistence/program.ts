@@ -54,7 +54,7 @@ export class PersistenceProgram {
    * The data that the peer must have: its own writes, and whatever was confirmed as saved on its disk before it
    * started.
    */
-  readonly #minimumState = new MinimumState()
+  #minimumState = new MinimumState()
   readonly #savedState = new MinimumState()
   #state: 'new' | 'starting' | 'ready' | 'stopped' | 'dead' = 'new'
   #readyAt = Infinity
@@ -184,6 +184,7 @@ export class PersistenceProgram {
       endsAt: at + ttlMs,
       tombstoneMs: deletionMsByMap[command.map] ?? (isDeletion && persists ? 30 * dayMs : dayMs),
       agesInDowntime: !isDeletion && replaced?.endsAt !== Infinity,
+      mayPrecedeLoad: model.mayHaveOldFiles && !this.#peer.isComplete,
     }
     model.record(write)
     this.#minimumState.add(write)
@@ -215,14 +216,18 @@ export class PersistenceProgram {
     if (this.#state !== 'new' && this.#state !== 'stopped') return
     const { host, model, persists } = this.#setup
     const saved = persists ? new MinimumState().merge(host.confirmed) : undefined
-    const stops = this.#stopCount
+    const [stops, startedAt] = [this.#stopCount, this.#clock.now()]
     this.#state = 'starting'
     this.#trackCall('ready()', this.#peer.start().ready(), () => {
       if (this.#stopCount !== stops) return
       this.#state = 'ready'
       this.#readyAt = this.#clock.now()
       const isHeld = model.mayHaveOldFiles && this.#components.persistence?.state === 'held'
-      this.#heldState = isHeld ? saved : undefined
+      // The tombstones of this object's earlier runs have expired in memory, and return only with the held file.
+      if (isHeld) {
+        this.#heldState = new MinimumState().merge(this.#minimumState).merge(saved as MinimumState)
+        this.#minimumState = this.#minimumState.withoutTombstonesBefore(startedAt)
+      } else this.#heldState = undefined
       this.inspect(isHeld ? undefined : saved)
     })
   }
