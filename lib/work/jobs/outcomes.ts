@@ -9,6 +9,13 @@ import { checkToken, parseOutcomeOptions } from '../options.js'
 import { withFailureInfo } from '../../queue/failures.js'
 import { deferred } from '../../common/async/wait.js'
 
+/** How long a wait lasts before it checks that its job exists. Most jobs finish sooner, which saves the lookup. */
+const firstExistenceCheckMs = 1_000
+/**
+ * The check is repeated, because a server can lose a job, and an outcome can expire while the server is unreachable.
+ */
+const existenceCheckIntervalMs = 60_000
+
 /** Reads job outcomes, and waits for jobs to finish. */
 export class JobOutcomes {
   readonly #clock: Clock
@@ -33,7 +40,10 @@ export class JobOutcomes {
     const { engine } = this.#store
     const { promise, resolve, reject } = deferred<Uint8Array>()
     let isOver = false
+    let isFound = false
+    const cancelCheck = this.#watchExistence(token, () => isFound || reject(unknownJobError(token)))
     const found = (stored: Uint8Array): void => {
+      isFound = true
       const ended = this.#cancellations.waitForHandlerExit(token, stored, () => isOver)
       if (ended === undefined) resolve(stored)
       else
@@ -83,8 +93,25 @@ export class JobOutcomes {
       this.#pendingWaits.delete(reject)
       unwatch()
       cancelTimer()
+      cancelCheck()
       offAbort(signal, abortWait)
     }
+  }
+
+  /** Calls `onUnknown` if the queue has no record of a job. Returns a function that stops checking. */
+  #watchExistence(token: string, onUnknown: () => void): () => void {
+    const { control } = this.#store.engine
+    if (control === undefined) return () => undefined
+    const check = (): void => {
+      cancel = this.#clock.after(existenceCheckIntervalMs, check)
+      // If the lookup fails, keep waiting. Queue failures are reported elsewhere.
+      control.has(token).then(
+        (isKnown) => isKnown || onUnknown(),
+        () => undefined,
+      )
+    }
+    let cancel = this.#clock.after(firstExistenceCheckMs, check)
+    return () => cancel()
   }
 
   /** Rejects the waits that belong to `owner`, or all waits if `owner` is undefined. */
@@ -101,6 +128,12 @@ export class JobOutcomes {
       (error: Error) => ({ error }),
     )
   }
+}
+
+function unknownJobError(token: string): TelepathineError {
+  const causes = 'it was never committed to this queue, or its outcome has expired'
+  const remedy = "call outcome() after the commit, and raise the queue's keep option to read outcomes later"
+  return new TelepathineError('ERR_KEY', `the job ${token} is unknown, because ${causes}: ${remedy}`)
 }
 
 /**
