@@ -45,11 +45,6 @@ export class ScratchMemoryLender {
     return (this.#lentCopy = copy)
   }
 
-  /** Whether `bytes` is part of the copy that was last handed out, which `end` will overwrite. */
-  isFromLastLend(bytes: Uint8Array): boolean {
-    return bytes.buffer === this.#lentCopy?.buffer
-  }
-
   end(): void {
     this.#lentCopy?.fill(poisonByte)
     this.#lentCopy = undefined

@@ -12,8 +12,8 @@ interface QueuedCall {
 
 /**
  * Limits the number of calls that a dispatcher has in flight to `maxPending`. Calls with the `wait` option wait for
- * capacity in a FIFO queue, which also holds at most `maxPending` calls. A queued call doesn't have a serial number or
- * an encoded input yet.
+ * capacity in a FIFO queue, which also holds at most `maxPending` calls. A queued call doesn't have a serial number
+ * yet.
  *
  * This limit applies on the caller's side. The worker admits or rejects calls in `server/admission.ts`.
  */
@@ -34,14 +34,19 @@ export class PendingLimit {
     return this.#queue.size
   }
 
+  /** Whether a call can start now, without overtaking a queued call. */
+  get hasCapacity(): boolean {
+    return this.pending < this.#maxPending && this.#queue.size === 0
+  }
+
   /** @throws TelepathineError `ERR_OVERLOAD` if the maximum number of calls is already in flight */
   check(): void {
     if (this.pending >= this.#maxPending) throw this.#overloadError(`${this.pending} calls in flight`)
   }
 
   /**
-   * Waits for capacity, and then calls `start` with the remainder of `timeoutMs`. Calls `fail` instead if the timeout
-   * expires, the signal or the `parent` handler aborts, or the queue is full.
+   * Queues a call for which there is no capacity, and later calls `start` with the remainder of `timeoutMs`. Calls
+   * `fail` instead if the timeout expires, the signal or the `parent` handler aborts, or the queue is full.
    */
   wait(
     timeoutMs: number,
@@ -50,7 +55,6 @@ export class PendingLimit {
     fail: (error: TelepathineError) => void,
     parent?: HandlerContext,
   ): void {
-    if (this.pending < this.#maxPending && this.#queue.size === 0) return start(timeoutMs)
     if (this.#queue.size >= this.#maxPending) return fail(this.#overloadError(`${this.#queue.size} calls waiting`))
     const dueAt = this.#clock.now() + timeoutMs
     // Bind `start` to the current async context. Otherwise, it would run in the context of whichever call freed the

@@ -11,7 +11,7 @@ import { logStack } from '../stack-log.js'
 import { ServeTrace } from '../tracing.js'
 import type { JobSettlement } from './settlement.js'
 import { toRejection, runHandler } from '../server/handler.js'
-import { emitSourceValues, type ValueSource, toValueSource } from '../server/sources.js'
+import { checkSingleResult, emitSourceValues, type ValueSource, toValueSource } from '../server/sources.js'
 import { sleep } from '../../common/async/wait.js'
 import { isInvalidInput } from '../server/validation.js'
 import { isThenable } from '../../common/arguments.js'
@@ -26,9 +26,14 @@ export interface JobRunnerDeps {
   readonly settlement: JobSettlement
 }
 
+/** A handler's encoded result, or the reason why it can't be stored. */
+type EncodedResult = StoredValue | { readonly error: unknown }
+
 /** Runs one attempt of a job that has acquired a slot. See `lib/queue/attempts.ts` for how attempts are counted. */
 export class JobRunner {
   readonly #deps: JobRunnerDeps
+  /** Resolves when it is the turn of the job that most recently asked to start. */
+  #lastTurn = Promise.resolve()
 
   constructor(deps: JobRunnerDeps) {
     this.#deps = deps
@@ -49,13 +54,16 @@ export class JobRunner {
     // The job may have expired while it waited for a slot.
     if (isExpired(job, this.#deps.port.clock)) return () => settlement.settleExpired(delivery, job)
     if (isQuarantined) this.#startQuarantined(delivery)
-    let value: unknown
+    let encoded: EncodedResult
     try {
       const blob = job.input.blob === undefined ? undefined : await store.withRetry(() => store.blob(job.input))
+      // Start one handler per microtask. If an async handler finishes without waiting, its result is then encoded
+      // before the next handler can reuse the result's buffers.
+      await (this.#lastTurn = this.#lastTurn.then())
       if (call.interruption !== undefined) return () => settlement.settleCancelled(delivery, job)
       const input = readInput(job.input, blob)
       if (input === undefined) return () => settlement.requeueUnreadable(delivery)
-      value = await (job.settings.timeoutMs === undefined
+      encoded = await (job.settings.timeoutMs === undefined
         ? this.#invokeHandler(service, input.value, call)
         : this.#invokeWithTimeout(job.settings.timeoutMs, service, input.value, call))
       if (call.interruption !== undefined) return () => settlement.settleCancelled(delivery, job)
@@ -65,7 +73,8 @@ export class JobRunner {
       return () => settlement.handleError(service.name, delivery, job, thrown)
     }
     call.phase = 'succeeded'
-    const stored = store.storeValue(value === undefined ? call.lastChunk : value, 'result')
+    if ('error' in encoded) throw encoded.error
+    const stored = store.storeValue(encoded, 'result')
     const result = stored instanceof Promise ? await stored : stored
     return () => settlement.settleSucceeded(delivery, job, result)
   }
@@ -87,7 +96,7 @@ export class JobRunner {
   }
 
   /** Runs the handler, and ends the attempt if it exceeds `timeoutMs`. */
-  #invokeWithTimeout(timeoutMs: number, service: LocalService, input: unknown, call: JobCall): Promise<unknown> {
+  #invokeWithTimeout(timeoutMs: number, service: LocalService, input: unknown, call: JobCall): Promise<EncodedResult> {
     const { clock } = this.#deps.port
     call.dueAt = clock.now() + timeoutMs
     call.deadline = clock.wall() + timeoutMs
@@ -101,8 +110,8 @@ export class JobRunner {
     })
   }
 
-  /** Runs the handler, and records its trace and metrics. */
-  async #invokeHandler({ name, handler, stats }: LocalService, input: unknown, call: JobCall): Promise<unknown> {
+  /** Runs the handler, encodes its result, and records its trace and metrics. */
+  async #invokeHandler({ name, handler, stats }: LocalService, input: unknown, call: JobCall): Promise<EncodedResult> {
     const { port, runner } = this.#deps
     const trace = ServeTrace.of(port.name, name, call.from, 'enqueue', call.attempt, call.job.trace)
     trace?.setJobToken(call.delivery.token)
@@ -122,14 +131,27 @@ export class JobRunner {
         const emit = (): Promise<unknown> => runHandler(call, () => this.#emitAllValues(call, source))
         value = await (trace === undefined ? emit() : trace.resume(emit))
       }
+      const encoded = this.#encodeResult(value === undefined ? call.lastChunk : value, source, name)
       ended(undefined, undefined)
-      return value
+      return encoded
     } catch (thrown) {
       const rejection = toRejection(thrown)
       const code = isInvalidInput(thrown) ? 'ERR_VALUE' : 'ERR_HANDLER'
       ended(rejection === undefined ? code : rejectionCode(rejection), thrown ?? 'nothing')
       if (rejection === undefined && code === 'ERR_HANDLER' && !call.signal.aborted) logStack(port, 'job', name, thrown)
       throw thrown
+    }
+  }
+
+  /**
+   * Encodes a result. A failure is returned instead of thrown, because the handler has succeeded and must not rerun.
+   */
+  #encodeResult(value: unknown, source: ValueSource | undefined, service: string): EncodedResult {
+    try {
+      if (source !== undefined) checkSingleResult(source, service)
+      return this.#deps.store.encode(value)
+    } catch (error) {
+      return { error }
     }
   }
 

@@ -7,7 +7,7 @@ import { toOwnedBytes } from '../../common/codec/values.js'
 import { CallError } from '../errors.js'
 import { decodeOutcome, decodeStoredValue, maxInlineBytes, jobError, type StoredValue } from './job.js'
 import { newToken } from './token.js'
-import { encodePayload, type PayloadFormat, getPayloadFormat } from '../wire/payload.js'
+import { encodePayload, getPayloadFormat } from '../wire/payload.js'
 import { retry, type RetryPolicy } from '../../common/async/retry.js'
 import type { Timers } from '../../common/async/timers.js'
 import { sleep } from '../../common/async/wait.js'
@@ -84,32 +84,36 @@ export class JobStorage {
   }
 
   /**
-   * Encodes an input or result for a job record. Returns a promise only if the value is large enough to be stored as a
-   * blob.
+   * Encodes an input or result inline, whatever its size.
    *
-   * @param role for a `result`, storing the blob is retried until it succeeds, and the blob expires with the outcome
    * @throws TelepathineError `ERR_VALUE`, `ERR_TOO_LARGE`
    */
-  storeValue(value: unknown, role: 'input' | 'result'): StoredValue | Promise<StoredValue> {
+  encode(value: unknown): StoredValue {
     const format = getPayloadFormat(value)
-    const bytes = toOwnedBytes(encodePayload(value, format, this.#maxPayloadBytes))
-    return bytes.length > maxInlineBytes
-      ? this.#putBlob(format, bytes, role === 'result')
-      : { format, bytes, blob: undefined }
+    return { format, bytes: toOwnedBytes(encodePayload(value, format, this.#maxPayloadBytes)), blob: undefined }
   }
 
-  async #putBlob(format: PayloadFormat, bytes: Uint8Array, isResult: boolean): Promise<StoredValue> {
+  /**
+   * Prepares an encoded input or result for a job record. Returns a promise only if the value is large enough to be
+   * stored as a blob.
+   *
+   * @param role for a `result`, storing the blob is retried until it succeeds, and the blob expires with the outcome
+   */
+  storeValue(encoded: StoredValue, role: 'input' | 'result'): StoredValue | Promise<StoredValue> {
+    return encoded.bytes.length > maxInlineBytes ? this.#putBlob(encoded, role === 'result') : encoded
+  }
+
+  async #putBlob({ format, bytes }: StoredValue, isResult: boolean): Promise<StoredValue> {
     const blob = newToken(this.#port.clock.wall(), this.engine.random)
     const put = (): Promise<void> => this.engine.putBlob(blob, bytes, isResult)
     await (isResult ? this.withRetry(put) : put())
     return { format, bytes: new Uint8Array(0), blob }
   }
 
-  /** Encodes an input like {@link JobStorage.storeValue}, but leaves it to the caller to store the blob. */
-  prepareInput(value: unknown): { readonly input: StoredValue; readonly blob?: { id: string; bytes: Uint8Array } } {
-    const format = getPayloadFormat(value)
-    const bytes = toOwnedBytes(encodePayload(value, format, this.#maxPayloadBytes))
-    if (bytes.length <= maxInlineBytes) return { input: { format, bytes, blob: undefined } }
+  /** Prepares an input like {@link JobStorage.storeValue}, but leaves it to the caller to store the blob. */
+  prepareInput(input: StoredValue): { readonly input: StoredValue; readonly blob?: { id: string; bytes: Uint8Array } } {
+    const { format, bytes } = input
+    if (bytes.length <= maxInlineBytes) return { input }
     const id = newToken(this.#port.clock.wall(), this.engine.random)
     return { input: { format, bytes: new Uint8Array(0), blob: id }, blob: { id, bytes } }
   }
@@ -139,7 +143,8 @@ export class JobStorage {
   /** Resolves to the result in a stored outcome, or rejects with its error. */
   async result(stored: Uint8Array, token: string): Promise<unknown> {
     const outcome = decodeOutcome(stored)
-    if (outcome === undefined) throw new CallError('ERR_VALUE', `the outcome of job ${token} cannot be read`)
+    if (outcome === undefined)
+      throw new CallError('ERR_VALUE', `the outcome of job ${token} cannot be read`, { maybeExecuted: true })
     if (!outcome.isDone) throw jobError(outcome)
     const { result } = outcome
     return decodeStoredValue(result, result.blob === undefined ? undefined : await this.blob(result))

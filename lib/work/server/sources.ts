@@ -1,8 +1,9 @@
 /** Sends the values of a generator, stream or other iterable that a handler has returned. */
 import type { Readable } from 'node:stream'
+import { isThenable } from '../../common/arguments.js'
 import type { Timers } from '../../common/async/timers.js'
 import { raceTimeout } from '../../common/async/wait.js'
-import { warnOnce } from '../../common/warnings.js'
+import { TelepathineError } from '../../common/errors.js'
 
 /**
  * How long a call keeps its slot while the generator or stream that its handler returned is being closed:
@@ -15,6 +16,8 @@ const pendingReadTimeoutMs = 50
 export interface ValueSource {
   /** Whether the source is a Node.js or web stream, whose chunks are parts of a single result. */
   readonly isReadable: boolean
+  /** How many chunks of bytes or text have been read from a stream. Unlike objects, they are useless on their own. */
+  dataChunks: number
   next(): ReadResult | Promise<ReadResult>
   close(): unknown
 }
@@ -38,14 +41,14 @@ export function toValueSource(value: unknown): ValueSource | undefined {
   // Use a reader, because calling `return` on a stream's iterator waits for the pending read, which might never finish.
   if (Symbol.asyncIterator in value && value instanceof ReadableStream) {
     const reader = value.getReader()
-    return { isReadable: true, next: () => reader.read(), close: () => reader.cancel() }
+    return { isReadable: true, dataChunks: 0, next: () => reader.read(), close: () => reader.cancel() }
   }
   const iterator = getIterator(value)
   if (iterator === undefined) return undefined
   const next = (): ReadResult | Promise<ReadResult> => iterator.next()
-  if (!isReadable(value)) return { isReadable: false, next, close: () => iterator.return?.() }
+  if (!isReadable(value)) return { isReadable: false, dataChunks: 0, next, close: () => iterator.return?.() }
   // A stream that was never read has no error listener, so an error in `destroy` would crash the process.
-  return { isReadable: true, next, close: () => value.on('error', ignore).destroy() }
+  return { isReadable: true, dataChunks: 0, next, close: () => value.on('error', ignore).destroy() }
 }
 
 function getIterator(value: object): Iterator<unknown> | AsyncIterator<unknown> | undefined {
@@ -69,13 +72,19 @@ export async function emitSourceValues(call: ValueSink, source: ValueSource, tim
   try {
     for (;;) {
       signal.throwIfAborted()
-      const { done, value } = await new Promise<ReadResult>((resolve, reject) => {
-        endRead = reject
-        read = Promise.resolve(source.next())
-        read.then(resolve, reject)
-      })
+      const next = source.next()
+      // Emit a synchronous generator's value right away, before another call's generator can reuse its buffers.
+      const { done, value } = !isThenable(next)
+        ? next
+        : await new Promise<ReadResult>((resolve, reject) => {
+            endRead = reject
+            read = Promise.resolve(next)
+            read.then(resolve, reject)
+            if (signal.aborted) reject(signal.reason)
+          })
       read = undefined
       if (done === true) return call.seal === undefined ? value : call.seal(value)
+      if (source.isReadable && isData(value)) source.dataChunks++
       await call.emit(value)
     }
   } catch (error) {
@@ -89,9 +98,19 @@ export async function emitSourceValues(call: ValueSink, source: ValueSource, tim
   }
 }
 
-export function warnAboutDroppedChunks(service: string): void {
-  const what = `${JSON.stringify(service)} returned a stream, and request() or gather() gets only its last chunk`
-  warnOnce(`last chunk of ${service}`, `${what}: read it with stream(), or return one Buffer`, 'ERR_VALUE')
+function isData(chunk: unknown): boolean {
+  return typeof chunk === 'string' || ArrayBuffer.isView(chunk) || chunk instanceof ArrayBuffer
+}
+
+/**
+ * Checks that the last value from a source can serve as a handler's only result.
+ *
+ * @throws TelepathineError `ERR_VALUE` if that value is only the end of a stream's bytes or text
+ */
+export function checkSingleResult({ dataChunks }: ValueSource, service: string): void {
+  if (dataChunks <= 1) return
+  const problem = `${JSON.stringify(service)} returned a stream of ${dataChunks} chunks where one result is expected`
+  throw new TelepathineError('ERR_VALUE', `${problem}: return the entire contents, or call it with stream()`)
 }
 
 function ignore(): void {}

@@ -6,7 +6,7 @@ import { maxFragmentBytes } from './frame.js'
 
 /**
  * How an input or result is represented: `encoded` by the codec, or as the raw bytes of a large `Buffer` (`buffer`) or
- * `Uint8Array` (`bytes`), which are sent without being copied. The numbers are part of the wire format.
+ * `Uint8Array` (`bytes`), which skip the codec. The numbers are part of the wire format.
  */
 export const PayloadFormat = { encoded: 0, buffer: 1, bytes: 2 } as const
 
@@ -56,6 +56,12 @@ export function encodePayload(value: unknown, format: PayloadFormat, maxBytes: n
   const bytes = isEncoded ? value.bytes : (value as Uint8Array)
   if (bytes.length <= maxBytes) return bytes
   throw new TelepathineError('ERR_TOO_LARGE', `value must be at most ${maxBytes} bytes, got ${bytes.length}`)
+}
+
+/** Copies a buffer that is kept for encoding later, because the program may reuse it. Other values are unchanged. */
+export function copyIfBuffer(value: unknown): unknown {
+  // `Buffer` overrides `slice` with a method that doesn't copy.
+  return value instanceof Uint8Array ? Uint8Array.prototype.slice.call(value) : value
 }
 
 /** @throws TelepathineError `ERR_VALUE` */

@@ -12,8 +12,6 @@ import type { CallCommand, CallLimits } from './plan.js'
 const overloadDurationMs = 40_000
 /** An upper bound on the number of workers in any run. */
 const maxGatherResponses = 100
-/** Buffers larger than this are sent without being copied, so the caller must not modify them. */
-const maxCopiedBytes = 48 << 10
 const probe = { op: 'call', shape: 'number', size: 0, count: 1, takesMs: 0, fails: false, idempotent: false } as const
 
 /** The part of the test program that makes and serves calls. */
@@ -99,9 +97,8 @@ export class CallProgram {
     report({ is: 'called', id, kind, ...times, idempotent, key, waits, isProbe: options.target !== undefined })
     this.#openCalls++
     const outcome = this.#collectResults(command, [id, command, value], { ...options, timeout, idempotent })
-    // Overwrite the input to check that the library copied it. Skip this for a large input, which isn't copied, and for
-    // a call that waits for capacity, which encodes its input later.
-    if (command.size <= maxCopiedBytes && !waits) overwriteBuffers(value)
+    // Overwrite the input to check that the library copied it.
+    overwriteBuffers(value)
     try {
       const results = await outcome
       const values =

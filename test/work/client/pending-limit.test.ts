@@ -26,15 +26,12 @@ t.test('starts queued calls asynchronously and in order when capacity becomes av
   const queue = new PendingLimit(clock, 2)
   const started: string[] = []
   const wait = (name: string): void => {
-    queue.wait(
-      1_000,
-      undefined,
-      () => {
-        started.push(name)
-        queue.pending++
-      },
-      (error) => started.push(`${name}: ${error.code}`),
-    )
+    const start = (): void => {
+      started.push(name)
+      queue.pending++
+    }
+    if (queue.hasCapacity) start()
+    else queue.wait(1_000, undefined, start, (error) => started.push(`${name}: ${error.code}`))
   }
   for (const name of ['a', 'b', 'c', 'd', 'e']) wait(name)
   t.strictSame(started, ['a', 'b', 'e: ERR_OVERLOAD'], 'as many calls can wait as can be in flight')

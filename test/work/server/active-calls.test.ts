@@ -175,15 +175,6 @@ t.test('calls with the same abort signal share one listener, which is removed af
   t.equal(getEventListeners(signal, 'abort').length, 0)
 })
 
-t.test('request() returns the last chunk and warns once if the handler returns a Readable', async (t) => {
-  const { crew, caller } = await serving(() => () => Readable.from(['a', 'b']))
-  const warnings = await captureWarnings(async () => {
-    t.strictSame(await crew.value(Promise.all([caller.request('it'), caller.request('it')])), ['b', 'b'])
-  })
-  t.equal(warnings.length, 1)
-  t.match(warnings[0], 'read it with stream()')
-})
-
 t.test('handler isolation and response timing on a real event loop', async (t) => {
   const peer = await new Telepathine(0).start().ready()
   t.teardown(() => peer.stop())

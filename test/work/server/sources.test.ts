@@ -1,0 +1,59 @@
+import { Readable } from 'node:stream'
+import t from 'tap'
+import { queuedCrew } from '../fixtures/simulated.js'
+
+const partial = {
+  text: () => Readable.from(['a', 'b']),
+  bytes: () => Readable.from([Buffer.of(1), Buffer.of(2)], { objectMode: false, highWaterMark: 0 }),
+  web: () => ReadableStream.from([Uint8Array.of(1), Uint8Array.of(2)]),
+  arrayBuffers: () => ReadableStream.from([new ArrayBuffer(1), new ArrayBuffer(1)]),
+}
+const whole = {
+  oneChunk: () => Readable.from(['last']),
+  objects: () => Readable.from([{ percent: 50 }, 'last']),
+  *generator() {
+    yield* ['first', 'last']
+  },
+}
+
+async function serving() {
+  const { crew } = await queuedCrew(2)
+  const runs: string[] = []
+  const handler = (name: string): unknown => (runs.push(name), { ...partial, ...whole }[name]?.())
+  crew.work(1).serve('read', handler, { durable: true })
+  await crew.sim.run(100)
+  const work = crew.work(0)
+  return { crew, work, runs, job: async (name: string) => work.outcome(await work.enqueue('read', name)) }
+}
+
+t.test('a request or job fails instead of returning the last chunk of a stream of bytes or text', async (t) => {
+  const { crew, work, runs, job } = await serving()
+  const error = {
+    code: 'ERR_HANDLER',
+    maybeExecuted: true,
+    message: /"read" returned a stream of 2 chunks.*stream\(\)/,
+  }
+  for (const name of Object.keys(partial)) {
+    t.match(await crew.error(work.request('read', name)), error, name)
+    t.match(await crew.error(job(name)), error, name)
+    t.strictSame(runs.splice(0), [name, name], 'the job is not retried')
+  }
+})
+
+t.test('the last value is the result if it is complete by itself', async (t) => {
+  const { crew, work, job } = await serving()
+  for (const name of Object.keys(whole))
+    t.strictSame(await crew.value(Promise.all([work.request('read', name), job(name)])), ['last', 'last'], name)
+})
+
+t.test('stream() and push() accept a stream of several chunks', async (t) => {
+  const { crew, work } = await serving()
+  t.strictSame(await crew.value(Readable.from(work.stream('read', 'text')).toArray()), ['a', 'b'])
+  await crew.value(work.push('read', 'text', { key: 'shared' }))
+  await crew.sim.run(100)
+  t.not(
+    await crew.value(work.request('read', 'text', { key: 'shared' })),
+    'b',
+    "a duplicate doesn't get the last chunk",
+  )
+})
