@@ -1,4 +1,4 @@
--- Creates or upgrades the queue telepathine of telepathine; functions: 4.
+-- Creates or upgrades the queue telepathine of telepathine; functions: 5.
 -- Run this as the owner. It is one statement, and a second run changes nothing.
 -- Another role that uses the queue needs these rights, which an upgrade extends to what it adds:
 --   grant usage on schema "telepathine" to <role>;
@@ -18,7 +18,7 @@ begin
 perform pg_advisory_xact_lock(hashtext('telepathine'), hashtext(schema_name));
 if not exists(select from pg_catalog.pg_namespace where nspname = schema_name) then create schema "telepathine"; end if;
 schema_id := (select oid from pg_catalog.pg_namespace where nspname = schema_name);
-if exists(select from pg_catalog.pg_proc where pronamespace = schema_id and proname = 'call_4') then return; end if;
+if exists(select from pg_catalog.pg_proc where pronamespace = schema_id and proname = 'call_5') then return; end if;
 is_new := not exists(select from pg_catalog.pg_class where relnamespace = schema_id and relname = 'format');
 earlier := array(select oid from pg_catalog.pg_class where relnamespace = schema_id union all select oid from pg_catalog.pg_proc where pronamespace = schema_id);
 if not exists(select from pg_catalog.pg_class where relnamespace = schema_id and relname = 'format') then
@@ -149,8 +149,12 @@ end if;
 if not exists(select from pg_catalog.pg_class where relnamespace = schema_id and relname = 'losses') then
 create table "telepathine".losses (id bigint primary key) with (autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_threshold = 1000);
 end if;
+if not exists(select from pg_catalog.pg_class where relnamespace = schema_id and relname = 'failures') then
+create table "telepathine".failures (token text collate "C" primary key, due bigint not null) with (autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_threshold = 1000);
+create index failures_due on "telepathine".failures (due);
+end if;
 
-create function "telepathine".raise_serials_4() returns void language plpgsql security definer set search_path = "telepathine", pg_temp as $$
+create function "telepathine".raise_serials_5() returns void language plpgsql security definer set search_path = "telepathine", pg_temp as $$
 declare
   recent bigint := (select value from counters where name = 'serials');
 begin
@@ -165,9 +169,9 @@ begin
   end;
 end$$;
 
-create function "telepathine".restore_4() returns void language plpgsql as $$
+create function "telepathine".restore_5() returns void language plpgsql as $$
 begin
-  perform raise_serials_4();
+  perform raise_serials_5();
   if exists(select from counters where name = 'serials') and exists(select from format) then return; end if;
   
 insert into "telepathine".format select 1, '1.2.0' where not exists(select from "telepathine".format) on conflict do nothing;
@@ -179,7 +183,7 @@ where name not in (select name from "telepathine".counters) on conflict do nothi
   where not exists(select from counters where name = 'serials') on conflict do nothing;
 end$$;
 
-create function "telepathine".write_blob_4(name text, args jsonb, payload bytea, expiry bigint) returns void language plpgsql as $$
+create function "telepathine".write_blob_5(name text, args jsonb, payload bytea, expiry bigint) returns void language plpgsql as $$
 declare
   pieces integer := coalesce((args->'pieces')::integer, 0);
   kept integer;
@@ -200,12 +204,12 @@ begin
   if kept <> pieces then raise using message = 'the blob ' || name || ' has expired during its upload'; end if;
 end$$;
 
-create function "telepathine".expire_blob_4(name text) returns void language plpgsql as $$
+create function "telepathine".expire_blob_5(name text) returns void language plpgsql as $$
 begin
   update blobs set expires = (id <> name)::integer where id >= name and id < name || '!';
 end$$;
 
-create function "telepathine".sweep_blobs_4(before_ms bigint) returns boolean language plpgsql as $$
+create function "telepathine".sweep_blobs_5(before_ms bigint) returns boolean language plpgsql as $$
 declare
   expired record;
   ids text[] := '{}';
@@ -222,7 +226,7 @@ begin
   return cardinality(ids) = 200 or bytes_left <= 0;
 end$$;
 
-create function "telepathine".put_blob_4(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".put_blob_5(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -236,13 +240,13 @@ as $$
 begin
   if payload is null then
     delete from blobs where id = args->>'id';
-    perform expire_blob_4(args->>'id');
+    perform expire_blob_5(args->>'id');
   else
-    perform write_blob_4(args->>'id', args, payload, (extract(epoch from clock_timestamp()) * 1000)::bigint + (args->'keep')::bigint);
+    perform write_blob_5(args->>'id', args, payload, (extract(epoch from clock_timestamp()) * 1000)::bigint + (args->'keep')::bigint);
   end if;
 end$$;
 
-create function "telepathine".blob_4(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".blob_5(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -267,7 +271,7 @@ begin
   if not found and sent > 0 then return next 'null'; end if;
 end$$;
 
-create function "telepathine".examine_4(job text, is_thorough boolean, out readiness jsonb, out cost integer) returns record language plpgsql as $$
+create function "telepathine".examine_5(job text, is_thorough boolean, out readiness jsonb, out cost integer) returns record language plpgsql as $$
 declare
   link record;
   done text[] := '{}';
@@ -277,6 +281,7 @@ begin
   for link in select predecessor, case when is_failed then 'failed' else coalesce(
       (select state from jobs where token = predecessor),
       (select 'ready' from inbox where token = predecessor limit 1),
+      (select 'failed' from failures where token = predecessor),
       'done') end as fate
     from links where waiter = job order by predecessor desc
   loop
@@ -297,7 +302,7 @@ begin
   end if;
 end$$;
 
-create function "telepathine".promote_4(tokens text[], is_due boolean, now_ms bigint) returns setof json language plpgsql as $$
+create function "telepathine".promote_5(tokens text[], is_due boolean, now_ms bigint) returns setof json language plpgsql as $$
 declare
   job record;
   examined record;
@@ -320,7 +325,7 @@ begin
         postponed := array_append(postponed, job.token::text);
         continue;
       end if;
-      examined := examine_4(job.token, is_due);
+      examined := examine_5(job.token, is_due);
       room := room - examined.cost;
       if examined.readiness = '"waits"' then
         if is_due then
@@ -341,14 +346,14 @@ begin
   select json_build_array('ready', service) from promoted group by service;
 end$$;
 
-create function "telepathine".nudge_4(tokens text[]) returns setof json language plpgsql as $$
+create function "telepathine".nudge_5(tokens text[]) returns setof json language plpgsql as $$
 begin
   insert into nudges (id, token, made_by) select nextval('serials'), job, txid_current() from unnest(tokens) job
   where (select true from links where predecessor = job order by waiter limit 1);
   if found then return next '["again"]'; end if;
 end$$;
 
-create function "telepathine".release_4(doomed text[], relieved text[], now_ms bigint) returns setof json language plpgsql as $$
+create function "telepathine".release_5(doomed text[], relieved text[], now_ms bigint) returns setof json language plpgsql as $$
 begin
   if cardinality(doomed) > 0 then
     return query with promoted as (
@@ -358,12 +363,12 @@ begin
     relieved := relieved || doomed;
   end if;
   if cardinality(relieved) > 0 then
-    return query select * from promote_4(
+    return query select * from promote_5(
       array(select token from jobs where token = any(relieved) and state || '' in ('blocked')), false, now_ms);
   end if;
 end$$;
 
-create function "telepathine".follow_nudges_4(now_ms bigint) returns setof json language plpgsql as $$
+create function "telepathine".follow_nudges_5(now_ms bigint) returns setof json language plpgsql as $$
 declare
   nudge "telepathine".nudges;
   fate text;
@@ -416,11 +421,11 @@ begin
     end if;
   end loop;
   if cardinality(doomed) + cardinality(relieved) > 0 then
-    return query select * from release_4(doomed, relieved, now_ms);
+    return query select * from release_5(doomed, relieved, now_ms);
   end if;
 end$$;
 
-create function "telepathine".forget_4(tokens text[], room integer, now_ms bigint) returns setof json language plpgsql as $$
+create function "telepathine".forget_5(tokens text[], room integer, now_ms bigint) returns setof json language plpgsql as $$
 declare
   job record;
   removed integer;
@@ -463,16 +468,19 @@ begin
     tokens := array(select unnest(tokens) except select unnest(kept));
     return next '["unswept"]';
   end if;
-  with gone as (delete from jobs where token = any(tokens) returning id, turn, attempt)
+  with gone as (delete from jobs where token = any(tokens) returning token, state, id, turn, attempt),
+  remembered as (insert into failures select token, now_ms + 2592000000 from gone where state = 'failed'
+    on conflict (token) do update set due = excluded.due),
+  superseded as (delete from failures where token = any(array(select token from gone where state = 'done')))
   delete from losses where id = any(array(select id from gone where attempt > 1 or turn > 1));
   if cardinality(doomed) + cardinality(relieved) > 0 then
-    return query select * from release_4(
+    return query select * from release_5(
       array(select token from jobs where token = any(doomed) for update skip locked),
       array(select token from jobs where token = any(relieved) for update skip locked), now_ms);
   end if;
 end$$;
 
-create function "telepathine".parse_4(list jsonb, now_ms bigint) returns "telepathine".inbox[] language plpgsql as $$
+create function "telepathine".parse_5(list jsonb, now_ms bigint) returns "telepathine".inbox[] language plpgsql as $$
 begin
   return array(
     select (nextval('serials'), token, service, bytes, rank, is_keyed, now_ms + 1 + nullif(delay, 0), predecessors,
@@ -481,7 +489,7 @@ begin
       delay bigint, predecessors text[], expires bigint, blob text));
 end$$;
 
-create function "telepathine".unstage_4(out staged "telepathine".inbox[], out has_more boolean) returns record language plpgsql as $$
+create function "telepathine".unstage_5(out staged "telepathine".inbox[], out has_more boolean) returns record language plpgsql as $$
 declare
   job "telepathine".inbox;
   ids bigint[] := '{}';
@@ -498,7 +506,7 @@ begin
   has_more := cardinality(staged) = 1000 or bytes_left <= 0;
 end$$;
 
-create function "telepathine".link_4(job "telepathine".inbox, now_ms bigint) returns setof json language plpgsql as $$
+create function "telepathine".link_5(job "telepathine".inbox, now_ms bigint) returns setof json language plpgsql as $$
 declare
   unknown text;
   must_wait boolean;
@@ -507,7 +515,8 @@ begin
     select other, case when '!' || other = any(job.staged_predecessors) then 'failed' else coalesce(
       (select state from jobs where token = other and (id + 0 < job.id or other = any(job.staged_predecessors))),
       (select 'ready' from inbox where token = other and (id + 0 < job.id or other = any(job.staged_predecessors))
-        limit 1)) end as fate
+        limit 1),
+      (select 'failed' from failures where token = other)) end as fate
     from unnest(job.predecessors) other),
   linked as (
     insert into links select job.token, other, fate = 'failed' from fates where fate <> 'done' on conflict do nothing)
@@ -519,7 +528,7 @@ begin
   end if;
 end$$;
 
-create function "telepathine".admit_4(staged "telepathine".inbox[], added "telepathine".inbox[], may_postpone boolean, now_ms bigint) returns setof json language plpgsql as $$
+create function "telepathine".admit_5(staged "telepathine".inbox[], added "telepathine".inbox[], may_postpone boolean, now_ms bigint) returns setof json language plpgsql as $$
 declare
   batch "telepathine".inbox[] := staged || added;
   job "telepathine".inbox;
@@ -529,7 +538,7 @@ begin
   expired := array(select token from jobs where token = any(array(select token from unnest(batch) where is_keyed)) and state || '' in ('done', 'failed') and due + 0 <= now_ms);
   if cardinality(expired) > 0 then
     perform from counters where name = 'sweep' for update;
-    return query select * from forget_4(array(select token from jobs where token = any(expired) and state || '' in ('done', 'failed') and due + 0 <= now_ms),
+    return query select * from forget_5(array(select token from jobs where token = any(expired) and state || '' in ('done', 'failed') and due + 0 <= now_ms),
       case when may_postpone then 2621 else 2147483647 end, now_ms);
     if may_postpone and cardinality(array(select token from jobs where token = any(expired) and state || '' in ('done', 'failed') and due + 0 <= now_ms)) > 0 then
       insert into inbox select * from unnest(staged);
@@ -551,18 +560,18 @@ begin
 
   if cardinality(stored) < cardinality(batch) then
     for job in select * from unnest(batch) where id <> all(stored) loop
-      if job.blob is not null then perform expire_blob_4(job.blob); end if;
+      if job.blob is not null then perform expire_blob_5(job.blob); end if;
       return next json_build_array('dropped', job.token, job.id);
     end loop;
   end if;
   for job in select * from unnest(batch) where predecessors is not null and id = any(stored) loop
-    return query select * from link_4(job, now_ms);
+    return query select * from link_5(job, now_ms);
   end loop;
   return query select json_build_array('ready', service) from unnest(batch)
   where cardinality(stored) = cardinality(batch) or id = any(stored) group by service;
 end$$;
 
-create function "telepathine".place_4(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".place_5(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -582,7 +591,7 @@ begin
   return next to_json(concat_ws(' ', server, current_database(), 'jobs'::regclass::oid));
 end$$;
 
-create function "telepathine".stage_4(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".stage_5(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -595,28 +604,39 @@ set enable_incremental_sort = off
 as $$
 declare
   job "telepathine".inbox;
+  earlier "telepathine".jobs;
   unknown text[];
 begin
   if not exists(select from processes where id = (args->>'process')::uuid) then
-    if args->'place' is distinct from (select it::jsonb from place_4(null, null) it) then
+    if args->'place' is distinct from (select it::jsonb from place_5(null, null) it) then
       raise using message = 'client must be connected to the database in which the queue is open, got '
         || current_database();
     end if;
   end if;
-  if payload is not null then perform write_blob_4(args->'jobs'->0->>'blob', args, payload, null); end if;
+  if payload is not null then perform write_blob_5(args->'jobs'->0->>'blob', args, payload, null); end if;
   if (args->'piece' is not null) then return; end if;
-  perform raise_serials_4();
+  perform raise_serials_5();
   if args->'jobs'->0->'id' is not null then
-    job.token := dedupe_4(args->'jobs'->0, true, (extract(epoch from clock_timestamp()) * 1000)::bigint);
+    job.token := dedupe_5(args->'jobs'->0, true, (extract(epoch from clock_timestamp()) * 1000)::bigint);
     insert into nudges (id, token, made_by) values (nextval('serials'), job.token, txid_current());
     return next to_json(job.token);
     return;
   end if;
-  job := (parse_4(args->'jobs', (extract(epoch from clock_timestamp()) * 1000)::bigint))[1];
+  job := (parse_5(args->'jobs', (extract(epoch from clock_timestamp()) * 1000)::bigint))[1];
+  if job.is_keyed then
+    select * into earlier from jobs where token = job.token;
+    if earlier.state = 'failed' and earlier.due > (extract(epoch from clock_timestamp()) * 1000)::bigint then
+      return next json_build_array('finished', null, earlier.outcome);
+      if job.blob is not null then perform expire_blob_5(job.blob); end if;
+      return;
+    elsif earlier.state in ('ready', 'delayed', 'blocked') then
+      return next json_build_array('waiting', case when earlier.state = 'delayed' then earlier.due end, earlier.bytes);
+    end if;
+  end if;
   if job.predecessors is not null then
     with fates as materialized (
       select other, coalesce((select 'staged' from inbox where token = other limit 1),
-        (select state from jobs where token = other)) as fate
+        (select state from jobs where token = other), (select 'failed' from failures where token = other)) as fate
       from unnest(job.predecessors) other)
     select array(select other from fates where fate is distinct from 'done'),
       array(select case when fate = 'failed' then '!' else '' end || other from fates
@@ -628,9 +648,9 @@ begin
   return query select to_json(other) from unnest(unknown) other;
 end$$;
 
-create function "telepathine".dedupe_4(given jsonb, may_wait boolean, now_ms bigint) returns text language plpgsql as $$
+create function "telepathine".dedupe_5(given jsonb, may_wait boolean, now_ms bigint) returns text language plpgsql as $$
 declare
-  job "telepathine".inbox := (parse_4(jsonb_build_array(given), now_ms))[1];
+  job "telepathine".inbox := (parse_5(jsonb_build_array(given), now_ms))[1];
   latest "telepathine".dedupes;
   waiting "telepathine".jobs;
   running text;
@@ -668,9 +688,9 @@ begin
       state = case when job.due is not null then 'delayed' when since is null then 'ready' else 'blocked' end
     where token = job.token;
     if waiting.turn > 0 then delete from losses where id = waiting.id; end if;
-    if latest.blob is not null then perform expire_blob_4(latest.blob); end if;
+    if latest.blob is not null then perform expire_blob_5(latest.blob); end if;
   else
-    if job.blob is not null then perform expire_blob_4(job.blob); end if;
+    if job.blob is not null then perform expire_blob_5(job.blob); end if;
     return waiting.token;
   end if;
   update dedupes set token = job.token, earlier = latest.earlier, attempts = (given->'attempts')::integer,
@@ -679,7 +699,7 @@ begin
   return job.token;
 end$$;
 
-create function "telepathine".try_insert_ids_4(ids text[]) returns boolean language plpgsql set lock_timeout = '1ms' as $$
+create function "telepathine".try_insert_ids_5(ids text[]) returns boolean language plpgsql set lock_timeout = '1ms' as $$
 begin
   insert into dedupes (id, due) select it, 0 from unnest(ids) it order by it on conflict do nothing;
   return true;
@@ -687,7 +707,7 @@ exception when lock_not_available then
   return false;
 end$$;
 
-create function "telepathine".dedupe_some_4(list jsonb, now_ms bigint) returns setof json language plpgsql as $$
+create function "telepathine".dedupe_some_5(list jsonb, now_ms bigint) returns setof json language plpgsql as $$
 declare
   missing text[] := array(select it->>'id' from jsonb_array_elements(list) it
     where (select true from dedupes where id = it->>'id') is null);
@@ -695,14 +715,14 @@ declare
   kept text;
   timeouts integer := 0;
 begin
-  if cardinality(missing) > 0 and try_insert_ids_4(missing) then missing := '{}'; end if;
+  if cardinality(missing) > 0 and try_insert_ids_5(missing) then missing := '{}'; end if;
   for given in select it, at - 1 as at from jsonb_array_elements(list) with ordinality listed(it, at) loop
     kept := null;
-    if given.it->>'id' = any(missing) and not try_insert_ids_4(array[given.it->>'id']) then
+    if given.it->>'id' = any(missing) and not try_insert_ids_5(array[given.it->>'id']) then
       timeouts := timeouts + 1;
     else
       perform from dedupes where id = given.it->>'id' for update skip locked;
-      if found then kept := dedupe_4(given.it, false, now_ms); end if;
+      if found then kept := dedupe_5(given.it, false, now_ms); end if;
     end if;
     return next json_build_array('deduped', given.at, kept);
     if kept is not null then return next json_build_array('ready', given.it->'service'); end if;
@@ -710,7 +730,7 @@ begin
   end loop;
 end$$;
 
-create function "telepathine".sweep_ids_4(now_ms bigint) returns boolean language plpgsql as $$
+create function "telepathine".sweep_ids_5(now_ms bigint) returns boolean language plpgsql as $$
 declare
   ids text[] := array(select id from dedupes where due <= now_ms order by due limit 1000 for update skip locked);
 begin
@@ -722,7 +742,7 @@ begin
   return cardinality(ids) = 1000;
 end$$;
 
-create function "telepathine".find_head_4(name bytea, inout floors bigint[], out head_rank integer, out head_id bigint, out passed bigint) returns record language plpgsql as $$
+create function "telepathine".find_head_5(name bytea, inout floors bigint[], out head_rank integer, out head_id bigint, out passed bigint) returns record language plpgsql as $$
 declare
   ready_index oid := 'jobs_ready'::regclass;
   newest bigint;
@@ -747,7 +767,7 @@ begin
   end loop;
 end$$;
 
-create function "telepathine".take_4(me uuid, taker uuid, wants jsonb, has_turn boolean, now_ms bigint) returns setof json language plpgsql as $$
+create function "telepathine".take_5(me uuid, taker uuid, wants jsonb, has_turn boolean, now_ms bigint) returns setof json language plpgsql as $$
 declare
   want record;
   job record;
@@ -768,7 +788,7 @@ begin
   overdue := array(select late.token from jsonb_to_recordset(wants) as given(service bytea), lateral (
     select token from jobs where service = given.service and state in ('delayed', 'blocked') and due <= now_ms
     order by due, id limit 1000 for update skip locked) late limit 1000);
-  if cardinality(overdue) > 0 then return query select * from promote_4(overdue, true, now_ms); end if;
+  if cardinality(overdue) > 0 then return query select * from promote_5(overdue, true, now_ms); end if;
 
   for want in select given.*, quarantined.id is not null as is_quarantining
     from jsonb_to_recordset(wants) as given(at integer, service bytea, count bigint, floors bigint[])
@@ -788,7 +808,7 @@ begin
         where service = want.service and state in ('delayed', 'blocked') and due > now_ms order by due, id limit 1));
     end if;
     if next_due is not null then return next json_build_array('later', want.at, greatest(next_due - now_ms, 1)); end if;
-    head := find_head_4(want.service, want.floors);
+    head := find_head_5(want.service, want.floors);
     if head.floors is not null then return next json_build_array('floors', want.at, head.floors, head.passed); end if;
     has_quarantined := want.is_quarantining and has_turn is not false;
     continue when head.head_id is null and not has_quarantined;
@@ -860,16 +880,16 @@ begin
   end loop;
 end$$;
 
-create function "telepathine".let_go_4(tokens text[]) returns setof json language plpgsql as $$
+create function "telepathine".let_go_5(tokens text[]) returns setof json language plpgsql as $$
 declare
   ended text[];
 begin
   with it as (update jobs set expires = null where token = any(tokens) and state || '' in ('failed') and holder is not null
     returning token) select array_agg(token) into ended from it;
-  if ended is not null then return query select * from nudge_4(ended); end if;
+  if ended is not null then return query select * from nudge_5(ended); end if;
 end$$;
 
-create function "telepathine".change_4(me uuid, changes jsonb, keep bigint, now_ms bigint) returns setof json language plpgsql as $$
+create function "telepathine".change_5(me uuid, changes jsonb, keep bigint, now_ms bigint) returns setof json language plpgsql as $$
 declare
   given record;
   job record;
@@ -888,7 +908,7 @@ begin
   if cardinality(settled) < cardinality(finished) then
     return query select json_build_array('answer', token, 'dead') from jobs
     where token = any(finished) and id + 0 = (finishes->token->'id')::bigint and state || '' in ('dead');
-    return query select * from let_go_4(finished);
+    return query select * from let_go_5(finished);
   end if;
 
   if cardinality(finished) = jsonb_array_length(changes) then changes := '[]'; end if;
@@ -899,7 +919,7 @@ begin
     select state, service into job from jobs where token = given.token and id + 0 = given.id and turn = given.turn
       and holder = coalesce(given.holder, me) and state || '' in ('held', 'ready') for update;
     if not found then
-      if given.kind in ('bury', 'requeue') then return query select * from let_go_4(array[given.token]); end if;
+      if given.kind in ('bury', 'requeue') then return query select * from let_go_5(array[given.token]); end if;
       continue;
     elsif given.kind = 'bury' then
       update jobs set state = 'dead', outcome = given.outcome, holder = null where token = given.token;
@@ -917,7 +937,7 @@ begin
         where service = job.service and (is_paused or (per_second is not null and not given.is_paced)));
       if found then return next json_build_array('answer', given.token, 'ready'); end if;
     else
-      answer := case when given.kind = 'check' then (examine_4(given.token, true)).readiness else '"ready"' end;
+      answer := case when given.kind = 'check' then (examine_5(given.token, true)).readiness else '"ready"' end;
       if answer = '"waits"' then
         update jobs set state = 'blocked', holder = null, due = now_ms + 200 where token = given.token;
         return next json_build_array('ready', job.service);
@@ -926,10 +946,10 @@ begin
     end if;
   end loop;
   return query select json_build_array('settled', token) from unnest(settled) token;
-  return query select * from nudge_4(settled);
+  return query select * from nudge_5(settled);
 end$$;
 
-create function "telepathine".reconcile_4(lowest uuid, highest uuid, known text[]) returns setof json language plpgsql as $$
+create function "telepathine".reconcile_5(lowest uuid, highest uuid, known text[]) returns setof json language plpgsql as $$
 declare
   strays text[] := array((select token from jobs where holder between lowest and highest and state = 'held'
     limit cardinality(known) + 10000) except select unnest(known));
@@ -948,7 +968,7 @@ begin
   end if;
 end$$;
 
-create function "telepathine".renew_4(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".renew_5(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -964,10 +984,10 @@ begin
   values ((args->>'process')::uuid, array(select jsonb_array_elements_text(args->'peers')), (extract(epoch from clock_timestamp()) * 1000)::bigint + 10000)
   on conflict (id) do update
   set expires = excluded.expires, peers = case when args->'peers' is null then old.peers else excluded.peers end;
-  perform restore_4();
+  perform restore_5();
 end$$;
 
-create function "telepathine".evict_4(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".evict_5(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1023,7 +1043,7 @@ begin
   end if;
 end$$;
 
-create function "telepathine".peers_4(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".peers_5(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1038,7 +1058,7 @@ begin
   return query select to_json(peer) from processes, unnest(peers) peer where expires > (extract(epoch from clock_timestamp()) * 1000)::bigint group by peer;
 end$$;
 
-create function "telepathine".sweep_4(now_ms bigint) returns setof json language plpgsql as $$
+create function "telepathine".sweep_5(now_ms bigint) returns setof json language plpgsql as $$
 declare
   expired text[];
   overdue text[];
@@ -1049,19 +1069,22 @@ begin
   update counters set value = nextval('serials') where name = 'serials' and value < nextval('serials') - 1000;
   expired := array(select token from jobs where state in ('done', 'failed') and due <= now_ms - 1500
     order by due limit 2000 for update skip locked);
-  if cardinality(expired) > 0 then return query select * from forget_4(expired, 2621, now_ms); end if;
-  has_blobs := sweep_blobs_4(now_ms - 2 * 1500);
-  if sweep_items_4(now_ms) then return next '["unswept"]'; end if;
-  if sweep_ids_4(now_ms) then return next '["unswept"]'; end if;
+  if cardinality(expired) > 0 then return query select * from forget_5(expired, 2621, now_ms); end if;
+  delete from failures where token = any(array(select token from failures where due <= now_ms
+    order by due limit 2000));
+  if found then return next '["unswept"]'; end if;
+  has_blobs := sweep_blobs_5(now_ms - 2 * 1500);
+  if sweep_items_5(now_ms) then return next '["unswept"]'; end if;
+  if sweep_ids_5(now_ms) then return next '["unswept"]'; end if;
   overdue := array(select token from jobs where state in ('delayed', 'blocked') and due <= now_ms
     order by due limit 1000 for update skip locked);
-  if cardinality(overdue) > 0 then return query select * from promote_4(overdue, true, now_ms); end if;
+  if cardinality(overdue) > 0 then return query select * from promote_5(overdue, true, now_ms); end if;
   if cardinality(expired) = 2000 or has_blobs or cardinality(overdue) = 1000 then
     return next '["unswept"]';
   end if;
 end$$;
 
-create function "telepathine".lock_4(me uuid, ended bigint[], tried jsonb, now_ms bigint) returns setof json language plpgsql as $$
+create function "telepathine".lock_5(me uuid, ended bigint[], tried jsonb, now_ms bigint) returns setof json language plpgsql as $$
 declare
   request record;
   head "telepathine".locks;
@@ -1105,7 +1128,7 @@ begin
   end loop;
 end$$;
 
-create function "telepathine".step_4(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".step_5(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1153,40 +1176,40 @@ begin
       (select true from inbox order by id limit 1) is not null,
       (select true from nudges order by id limit 1) is not null
     into is_intact, is_leased, may_have_staged, may_have_nudges;
-    if is_look or is_intact is not true then perform restore_4(); end if;
-    if (is_look and not (args->'is_renewed' is not null)) or not is_leased then perform from renew_4(args, null); end if;
+    if is_look or is_intact is not true then perform restore_5(); end if;
+    if (is_look and not (args->'is_renewed' is not null)) or not is_leased then perform from renew_5(args, null); end if;
   end if;
   now_ms := (extract(epoch from clock_timestamp()) * 1000)::bigint;
 
   if may_have_staged then
-    unstaged := unstage_4();
+    unstaged := unstage_5();
     staged := unstaged.staged;
     if unstaged.has_more then return next '["again"]'; end if;
   end if;
   if args->'jobs'->0 is not null then
-    added := parse_4(args->'jobs', now_ms);
+    added := parse_5(args->'jobs', now_ms);
     return next json_build_array('added', added[1].id);
   end if;
   if cardinality(staged) + cardinality(added) > 0 then
-    return query select * from admit_4(staged, added, (args->'may_postpone' is not null) or cardinality(added) = 0, now_ms);
+    return query select * from admit_5(staged, added, (args->'may_postpone' is not null) or cardinality(added) = 0, now_ms);
   end if;
   if (args->'changes' is not null) then
-    return query select * from change_4(me, args->'changes', (args->'keep')::bigint, now_ms);
+    return query select * from change_5(me, args->'changes', (args->'keep')::bigint, now_ms);
   end if;
-  if (args->'deduped' is not null) then return query select * from dedupe_some_4(args->'deduped', now_ms); end if;
+  if (args->'deduped' is not null) then return query select * from dedupe_some_5(args->'deduped', now_ms); end if;
 
   if is_look then
-    return query select * from reconcile_4(coalesce((args->'compared'->>0)::uuid, me),
+    return query select * from reconcile_5(coalesce((args->'compared'->>0)::uuid, me),
       coalesce((args->'compared'->>1)::uuid, me), array(select jsonb_array_elements_text(args->'held')));
     return query select json_build_array('lease', id, expires - now_ms) from processes
     where expires < now_ms + 2000 and pg_postmaster_start_time() < now() - interval '10000 ms';
     return query select json_build_array('lease', process, 0) from fences
     where (select true from processes where id = process) is null;
   end if;
-  if (args->'sweeps' is not null) then return query select * from sweep_4(now_ms); end if;
-  if may_have_nudges then return query select * from follow_nudges_4(now_ms); end if;
+  if (args->'sweeps' is not null) then return query select * from sweep_5(now_ms); end if;
+  if may_have_nudges then return query select * from follow_nudges_5(now_ms); end if;
   if (args->'wants' is not null) then
-    return query select * from take_4(me, coalesce((args->>'taker')::uuid, me), args->'wants',
+    return query select * from take_5(me, coalesce((args->>'taker')::uuid, me), args->'wants',
       (args->'has_turn')::boolean, now_ms);
   end if;
 
@@ -1210,11 +1233,11 @@ begin
     where (select true from locks where process = me and id = request) is null;
   end if;
   if cardinality(ended) > 0 or (args->'tried_locks' is not null) then
-    return query select * from lock_4(me, ended, args->'tried_locks', now_ms);
+    return query select * from lock_5(me, ended, args->'tried_locks', now_ms);
   end if;
 end$$;
 
-create function "telepathine".has_4(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".has_5(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1230,7 +1253,7 @@ begin
   where coalesce((select true from jobs where token = job), (select true from inbox where token = job limit 1));
 end$$;
 
-create function "telepathine".unstage_tokens_4(tokens text[]) returns "telepathine".inbox[] language plpgsql as $$
+create function "telepathine".unstage_tokens_5(tokens text[]) returns "telepathine".inbox[] language plpgsql as $$
 declare
   staged "telepathine".inbox[];
 begin
@@ -1239,7 +1262,7 @@ begin
   return staged;
 end$$;
 
-create function "telepathine".abort_4(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".abort_5(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1255,9 +1278,9 @@ declare
   staged "telepathine".inbox[];
   job "telepathine".jobs;
 begin
-  perform restore_4();
-  staged := unstage_tokens_4(array[args->>'token']);
-  if staged is not null then return query select * from admit_4(staged, '{}', false, now_ms); end if;
+  perform restore_5();
+  staged := unstage_tokens_5(array[args->>'token']);
+  if staged is not null then return query select * from admit_5(staged, '{}', false, now_ms); end if;
   select * into job from jobs where token = args->>'token' for update;
   if not found or job.state in ('done', 'failed') or (job.state = 'dead') <> (args->'is_dead')::boolean then
     return;
@@ -1267,10 +1290,10 @@ begin
   where token = job.token;
   return next json_build_array('aborted', job.bytes, job.holder is not null, args->'at');
   return next json_build_array('settled', job.token);
-  return query select * from nudge_4(array[job.token]);
+  return query select * from nudge_5(array[job.token]);
 end$$;
 
-create function "telepathine".abort_some_4(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".abort_some_5(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1294,10 +1317,10 @@ begin
     select it || jsonb_build_object('at', at)
     from (select *, sum(size) over (order by at) - size as earlier from sized) summed
     where earlier < 1048576 order by it->>'token' collate "C", at);
-  perform restore_4();
-  staged := unstage_tokens_4(array(select it->>'token' from unnest(chosen) it));
+  perform restore_5();
+  staged := unstage_tokens_5(array(select it->>'token' from unnest(chosen) it));
   if staged is not null then
-    return query select * from admit_4(staged, '{}', true, (extract(epoch from clock_timestamp()) * 1000)::bigint);
+    return query select * from admit_5(staged, '{}', true, (extract(epoch from clock_timestamp()) * 1000)::bigint);
     if exists(select from inbox where id = staged[1].id) then return; end if;
   end if;
   foreach given in array chosen loop
@@ -1309,11 +1332,11 @@ begin
         continue;
       end if;
     end if;
-    return query select * from abort_4(given, (given->>'outcome')::bytea);
+    return query select * from abort_5(given, (given->>'outcome')::bytea);
   end loop;
 end$$;
 
-create function "telepathine".revive_4(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".revive_5(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1332,14 +1355,14 @@ begin
   forgotten as (delete from losses where id = (select id from revived))
   select json_build_array('ready', service) from revived;
   if not found then return; end if;
-  return query select * from promote_4(array(select token from jobs
+  return query select * from promote_5(array(select token from jobs
     where token = any(array_append(array(select waiter::text from links where predecessor = args->>'token'
         order by waiter limit 1000), args->>'token'))
       and state || '' in ('ready') and since is not null and expires is distinct from 9007199254740991
     for update skip locked), true, (extract(epoch from clock_timestamp()) * 1000)::bigint);
 end$$;
 
-create function "telepathine".rules_4(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".rules_5(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1357,7 +1380,7 @@ begin
   order by service limit case when (args->'is_paged' is not null) then 10001 end;
 end$$;
 
-create function "telepathine".set_rule_4(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".set_rule_5(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1380,7 +1403,7 @@ begin
   return next json_build_array('ready', name);
 end$$;
 
-create function "telepathine".refund_4(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".refund_5(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1396,7 +1419,7 @@ begin
   where service = (args->>'service')::bytea and last_taker = (args->>'process')::uuid and per_second is not null;
 end$$;
 
-create function "telepathine".empty_inbox_4(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".empty_inbox_5(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1408,12 +1431,12 @@ set enable_sort = off
 set enable_incremental_sort = off
 as $$
 declare
-  staged "telepathine".inbox[] := (unstage_4()).staged;
+  staged "telepathine".inbox[] := (unstage_5()).staged;
 begin
-  if cardinality(staged) > 0 then return query select * from admit_4(staged, '{}', true, (extract(epoch from clock_timestamp()) * 1000)::bigint); end if;
+  if cardinality(staged) > 0 then return query select * from admit_5(staged, '{}', true, (extract(epoch from clock_timestamp()) * 1000)::bigint); end if;
 end$$;
 
-create function "telepathine".depths_4(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".depths_5(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1433,7 +1456,7 @@ declare
   held_up_to uuid := (select holder from jobs where state = 'held' and holder > held_above and (args->'is_paged' is not null)
     order by holder offset 9999 limit 1);
 begin
-  if not (args->'is_paged' is not null) then perform from empty_inbox_4(null, null); end if;
+  if not (args->'is_paged' is not null) then perform from empty_inbox_5(null, null); end if;
   return query with
   ready as materialized (select service, rank, id from jobs where state = 'ready' and (service, rank, id) > ((from_all->'ready'->>0)::bytea, (from_all->'ready'->>1)::smallint, (from_all->'ready'->>2)::bigint)
     order by service, rank, id limit most),
@@ -1460,7 +1483,7 @@ begin
   union all select json_build_object('next', args || jsonb_build_object('from', positions)) from rest where positions <> '{}';
 end$$;
 
-create function "telepathine".list_4(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".list_5(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1483,7 +1506,7 @@ declare
   sent integer := 0;
   bytes_left integer := 1048576;
 begin
-  if not (args->'is_paged' is not null) then perform from empty_inbox_4(null, null); end if;
+  if not (args->'is_paged' is not null) then perform from empty_inbox_5(null, null); end if;
   case args->>'state'
   when 'waiting' then
     open listed for select json_build_array(token, bytes, rank || '-' || id, attempt) as it,
@@ -1526,7 +1549,7 @@ begin
   end if;
 end$$;
 
-create function "telepathine".read_4(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".read_5(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1550,7 +1573,7 @@ begin
   end loop;
 end$$;
 
-create function "telepathine".read_group_4(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".read_group_5(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1579,7 +1602,7 @@ begin
   end loop;
 end$$;
 
-create function "telepathine".replace_4(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".replace_5(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1595,7 +1618,7 @@ declare
   next_revision bigint;
   removed_records integer := 0;
 begin
-  perform restore_4();
+  perform restore_5();
   for given in select * from jsonb_to_recordset(args) as replacement(at integer, grp bytea, key bytea, revision bigint,
     bytes bytea, jobs jsonb) order by grp, key, at
   loop
@@ -1614,7 +1637,7 @@ begin
       where grp = given.grp and key = given.key and revision = given.revision returning revision into next_revision;
       continue when not found;
     end if;
-    if given.jobs is not null then insert into inbox select * from unnest(parse_4(given.jobs, (extract(epoch from clock_timestamp()) * 1000)::bigint)); end if;
+    if given.jobs is not null then insert into inbox select * from unnest(parse_5(given.jobs, (extract(epoch from clock_timestamp()) * 1000)::bigint)); end if;
     return next json_build_array(given.at, next_revision);
   end loop;
   if removed_records > 0 then
@@ -1622,7 +1645,7 @@ begin
   end if;
 end$$;
 
-create function "telepathine".record_changes_4(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".record_changes_5(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1657,7 +1680,7 @@ begin
   if next_key is not null then return next json_build_object('next', args || jsonb_build_object('from', next_key, 'new_mark', mark)); end if;
 end$$;
 
-create function "telepathine".use_items_4(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".use_items_5(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1726,7 +1749,7 @@ begin
   end loop;
 end$$;
 
-create function "telepathine".page_items_4(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".page_items_5(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1766,7 +1789,7 @@ begin
   return next json_build_array(next_key, listed);
 end$$;
 
-create function "telepathine".sweep_items_4(now_ms bigint) returns boolean language plpgsql as $$
+create function "telepathine".sweep_items_5(now_ms bigint) returns boolean language plpgsql as $$
 declare
   stored record;
   room integer := 2000;
@@ -1783,7 +1806,7 @@ begin
   return false;
 end$$;
 
-create function "telepathine".block_refusal_4() returns text language plpgsql as $$
+create function "telepathine".block_refusal_5() returns text language plpgsql as $$
 declare
   refusal text;
 begin
@@ -1791,7 +1814,7 @@ begin
   return refusal;
 end$$;
 
-create or replace procedure "telepathine".enqueue_4(args text, payload bytea, inout it text) language plpgsql as $$
+create or replace procedure "telepathine".enqueue_5(args text, payload bytea, inout it text) language plpgsql as $$
 declare
   refusal text;
   given jsonb := args;
@@ -1799,16 +1822,18 @@ declare
 begin
   begin commit; exception when invalid_transaction_termination then refusal := sqlerrm; end;
   if deduped is null then
-    it := json_build_object('isInTransaction', refusal = "telepathine".block_refusal_4(),
-      'unknown', array(select * from "telepathine".stage_4(given, payload)));
+    select json_build_object('isInTransaction', refusal = "telepathine".block_refusal_5(),
+      'unknown', coalesce(json_agg(r) filter (where json_typeof(r) = 'string'), '[]'),
+      'earlier', json_agg(r) filter (where json_typeof(r) = 'array') -> 0)
+    into it from "telepathine".stage_5(given, payload) r;
   else
     insert into "telepathine".dedupes as old (id, due) values (deduped, 0) on conflict (id) do update set due = old.due;
-    it := json_build_object('isInTransaction', refusal = "telepathine".block_refusal_4(),
-      'unknown', '[]'::json, 'token', (select * from "telepathine".stage_4(given, payload)));
+    it := json_build_object('isInTransaction', refusal = "telepathine".block_refusal_5(),
+      'unknown', '[]'::json, 'token', (select * from "telepathine".stage_5(given, payload)));
   end if;
 end$$;
 
-create or replace procedure "telepathine".call_4(name text, args text, payload bytea, inout it text) language plpgsql as $$
+create or replace procedure "telepathine".call_5(name text, args text, payload bytea, inout it text) language plpgsql as $$
 declare
   unused text;
 begin
@@ -1817,30 +1842,30 @@ begin
     set transaction isolation level read committed;
   end if;
   case name
-  when 'use_items' then select string_agg(r::text, ',') into it from "telepathine".use_items_4(args::jsonb, payload) r;
-  when 'step' then select string_agg(r::text, ',') into it from "telepathine".step_4(args::jsonb, payload) r;
-  when 'put_blob' then select string_agg(r::text, ',') into it from "telepathine".put_blob_4(args::jsonb, payload) r;
-  when 'blob' then select string_agg(r::text, ',') into it from "telepathine".blob_4(args::jsonb, payload) r;
-  when 'place' then select string_agg(r::text, ',') into it from "telepathine".place_4(args::jsonb, payload) r;
-  when 'stage' then select string_agg(r::text, ',') into it from "telepathine".stage_4(args::jsonb, payload) r;
-  when 'renew' then select string_agg(r::text, ',') into it from "telepathine".renew_4(args::jsonb, payload) r;
-  when 'evict' then select string_agg(r::text, ',') into it from "telepathine".evict_4(args::jsonb, payload) r;
-  when 'peers' then select string_agg(r::text, ',') into it from "telepathine".peers_4(args::jsonb, payload) r;
-  when 'has' then select string_agg(r::text, ',') into it from "telepathine".has_4(args::jsonb, payload) r;
-  when 'abort' then select string_agg(r::text, ',') into it from "telepathine".abort_4(args::jsonb, payload) r;
-  when 'abort_some' then select string_agg(r::text, ',') into it from "telepathine".abort_some_4(args::jsonb, payload) r;
-  when 'revive' then select string_agg(r::text, ',') into it from "telepathine".revive_4(args::jsonb, payload) r;
-  when 'rules' then select string_agg(r::text, ',') into it from "telepathine".rules_4(args::jsonb, payload) r;
-  when 'set_rule' then select string_agg(r::text, ',') into it from "telepathine".set_rule_4(args::jsonb, payload) r;
-  when 'refund' then select string_agg(r::text, ',') into it from "telepathine".refund_4(args::jsonb, payload) r;
-  when 'empty_inbox' then select string_agg(r::text, ',') into it from "telepathine".empty_inbox_4(args::jsonb, payload) r;
-  when 'depths' then select string_agg(r::text, ',') into it from "telepathine".depths_4(args::jsonb, payload) r;
-  when 'list' then select string_agg(r::text, ',') into it from "telepathine".list_4(args::jsonb, payload) r;
-  when 'read' then select string_agg(r::text, ',') into it from "telepathine".read_4(args::jsonb, payload) r;
-  when 'read_group' then select string_agg(r::text, ',') into it from "telepathine".read_group_4(args::jsonb, payload) r;
-  when 'replace' then select string_agg(r::text, ',') into it from "telepathine".replace_4(args::jsonb, payload) r;
-  when 'record_changes' then select string_agg(r::text, ',') into it from "telepathine".record_changes_4(args::jsonb, payload) r;
-  when 'page_items' then select string_agg(r::text, ',') into it from "telepathine".page_items_4(args::jsonb, payload) r;
+  when 'use_items' then select string_agg(r::text, ',') into it from "telepathine".use_items_5(args::jsonb, payload) r;
+  when 'step' then select string_agg(r::text, ',') into it from "telepathine".step_5(args::jsonb, payload) r;
+  when 'put_blob' then select string_agg(r::text, ',') into it from "telepathine".put_blob_5(args::jsonb, payload) r;
+  when 'blob' then select string_agg(r::text, ',') into it from "telepathine".blob_5(args::jsonb, payload) r;
+  when 'place' then select string_agg(r::text, ',') into it from "telepathine".place_5(args::jsonb, payload) r;
+  when 'stage' then select string_agg(r::text, ',') into it from "telepathine".stage_5(args::jsonb, payload) r;
+  when 'renew' then select string_agg(r::text, ',') into it from "telepathine".renew_5(args::jsonb, payload) r;
+  when 'evict' then select string_agg(r::text, ',') into it from "telepathine".evict_5(args::jsonb, payload) r;
+  when 'peers' then select string_agg(r::text, ',') into it from "telepathine".peers_5(args::jsonb, payload) r;
+  when 'has' then select string_agg(r::text, ',') into it from "telepathine".has_5(args::jsonb, payload) r;
+  when 'abort' then select string_agg(r::text, ',') into it from "telepathine".abort_5(args::jsonb, payload) r;
+  when 'abort_some' then select string_agg(r::text, ',') into it from "telepathine".abort_some_5(args::jsonb, payload) r;
+  when 'revive' then select string_agg(r::text, ',') into it from "telepathine".revive_5(args::jsonb, payload) r;
+  when 'rules' then select string_agg(r::text, ',') into it from "telepathine".rules_5(args::jsonb, payload) r;
+  when 'set_rule' then select string_agg(r::text, ',') into it from "telepathine".set_rule_5(args::jsonb, payload) r;
+  when 'refund' then select string_agg(r::text, ',') into it from "telepathine".refund_5(args::jsonb, payload) r;
+  when 'empty_inbox' then select string_agg(r::text, ',') into it from "telepathine".empty_inbox_5(args::jsonb, payload) r;
+  when 'depths' then select string_agg(r::text, ',') into it from "telepathine".depths_5(args::jsonb, payload) r;
+  when 'list' then select string_agg(r::text, ',') into it from "telepathine".list_5(args::jsonb, payload) r;
+  when 'read' then select string_agg(r::text, ',') into it from "telepathine".read_5(args::jsonb, payload) r;
+  when 'read_group' then select string_agg(r::text, ',') into it from "telepathine".read_group_5(args::jsonb, payload) r;
+  when 'replace' then select string_agg(r::text, ',') into it from "telepathine".replace_5(args::jsonb, payload) r;
+  when 'record_changes' then select string_agg(r::text, ',') into it from "telepathine".record_changes_5(args::jsonb, payload) r;
+  when 'page_items' then select string_agg(r::text, ',') into it from "telepathine".page_items_5(args::jsonb, payload) r;
   end case;
   unused := set_config('client_min_messages', 'warning', true);
   commit;
@@ -1856,12 +1881,14 @@ declare
 begin
   begin commit; exception when invalid_transaction_termination then refusal := sqlerrm; end;
   if deduped is null then
-    it := json_build_object('isInTransaction', refusal = "telepathine".block_refusal_4(),
-      'unknown', array(select * from "telepathine".stage_4(given, payload)));
+    select json_build_object('isInTransaction', refusal = "telepathine".block_refusal_5(),
+      'unknown', coalesce(json_agg(r) filter (where json_typeof(r) = 'string'), '[]'),
+      'earlier', json_agg(r) filter (where json_typeof(r) = 'array') -> 0)
+    into it from "telepathine".stage_5(given, payload) r;
   else
     insert into "telepathine".dedupes as old (id, due) values (deduped, 0) on conflict (id) do update set due = old.due;
-    it := json_build_object('isInTransaction', refusal = "telepathine".block_refusal_4(),
-      'unknown', '[]'::json, 'token', (select * from "telepathine".stage_4(given, payload)));
+    it := json_build_object('isInTransaction', refusal = "telepathine".block_refusal_5(),
+      'unknown', '[]'::json, 'token', (select * from "telepathine".stage_5(given, payload)));
   end if;
 end$$;
 
@@ -1874,30 +1901,30 @@ begin
     set transaction isolation level read committed;
   end if;
   case name
-  when 'use_items' then select string_agg(r::text, ',') into it from "telepathine".use_items_4(args::jsonb, payload) r;
-  when 'step' then select string_agg(r::text, ',') into it from "telepathine".step_4(args::jsonb, payload) r;
-  when 'put_blob' then select string_agg(r::text, ',') into it from "telepathine".put_blob_4(args::jsonb, payload) r;
-  when 'blob' then select string_agg(r::text, ',') into it from "telepathine".blob_4(args::jsonb, payload) r;
-  when 'place' then select string_agg(r::text, ',') into it from "telepathine".place_4(args::jsonb, payload) r;
-  when 'stage' then select string_agg(r::text, ',') into it from "telepathine".stage_4(args::jsonb, payload) r;
-  when 'renew' then select string_agg(r::text, ',') into it from "telepathine".renew_4(args::jsonb, payload) r;
-  when 'evict' then select string_agg(r::text, ',') into it from "telepathine".evict_4(args::jsonb, payload) r;
-  when 'peers' then select string_agg(r::text, ',') into it from "telepathine".peers_4(args::jsonb, payload) r;
-  when 'has' then select string_agg(r::text, ',') into it from "telepathine".has_4(args::jsonb, payload) r;
-  when 'abort' then select string_agg(r::text, ',') into it from "telepathine".abort_4(args::jsonb, payload) r;
-  when 'abort_some' then select string_agg(r::text, ',') into it from "telepathine".abort_some_4(args::jsonb, payload) r;
-  when 'revive' then select string_agg(r::text, ',') into it from "telepathine".revive_4(args::jsonb, payload) r;
-  when 'rules' then select string_agg(r::text, ',') into it from "telepathine".rules_4(args::jsonb, payload) r;
-  when 'set_rule' then select string_agg(r::text, ',') into it from "telepathine".set_rule_4(args::jsonb, payload) r;
-  when 'refund' then select string_agg(r::text, ',') into it from "telepathine".refund_4(args::jsonb, payload) r;
-  when 'empty_inbox' then select string_agg(r::text, ',') into it from "telepathine".empty_inbox_4(args::jsonb, payload) r;
-  when 'depths' then select string_agg(r::text, ',') into it from "telepathine".depths_4(args::jsonb, payload) r;
-  when 'list' then select string_agg(r::text, ',') into it from "telepathine".list_4(args::jsonb, payload) r;
-  when 'read' then select string_agg(r::text, ',') into it from "telepathine".read_4(args::jsonb, payload) r;
-  when 'read_group' then select string_agg(r::text, ',') into it from "telepathine".read_group_4(args::jsonb, payload) r;
-  when 'replace' then select string_agg(r::text, ',') into it from "telepathine".replace_4(args::jsonb, payload) r;
-  when 'record_changes' then select string_agg(r::text, ',') into it from "telepathine".record_changes_4(args::jsonb, payload) r;
-  when 'page_items' then select string_agg(r::text, ',') into it from "telepathine".page_items_4(args::jsonb, payload) r;
+  when 'use_items' then select string_agg(r::text, ',') into it from "telepathine".use_items_5(args::jsonb, payload) r;
+  when 'step' then select string_agg(r::text, ',') into it from "telepathine".step_5(args::jsonb, payload) r;
+  when 'put_blob' then select string_agg(r::text, ',') into it from "telepathine".put_blob_5(args::jsonb, payload) r;
+  when 'blob' then select string_agg(r::text, ',') into it from "telepathine".blob_5(args::jsonb, payload) r;
+  when 'place' then select string_agg(r::text, ',') into it from "telepathine".place_5(args::jsonb, payload) r;
+  when 'stage' then select string_agg(r::text, ',') into it from "telepathine".stage_5(args::jsonb, payload) r;
+  when 'renew' then select string_agg(r::text, ',') into it from "telepathine".renew_5(args::jsonb, payload) r;
+  when 'evict' then select string_agg(r::text, ',') into it from "telepathine".evict_5(args::jsonb, payload) r;
+  when 'peers' then select string_agg(r::text, ',') into it from "telepathine".peers_5(args::jsonb, payload) r;
+  when 'has' then select string_agg(r::text, ',') into it from "telepathine".has_5(args::jsonb, payload) r;
+  when 'abort' then select string_agg(r::text, ',') into it from "telepathine".abort_5(args::jsonb, payload) r;
+  when 'abort_some' then select string_agg(r::text, ',') into it from "telepathine".abort_some_5(args::jsonb, payload) r;
+  when 'revive' then select string_agg(r::text, ',') into it from "telepathine".revive_5(args::jsonb, payload) r;
+  when 'rules' then select string_agg(r::text, ',') into it from "telepathine".rules_5(args::jsonb, payload) r;
+  when 'set_rule' then select string_agg(r::text, ',') into it from "telepathine".set_rule_5(args::jsonb, payload) r;
+  when 'refund' then select string_agg(r::text, ',') into it from "telepathine".refund_5(args::jsonb, payload) r;
+  when 'empty_inbox' then select string_agg(r::text, ',') into it from "telepathine".empty_inbox_5(args::jsonb, payload) r;
+  when 'depths' then select string_agg(r::text, ',') into it from "telepathine".depths_5(args::jsonb, payload) r;
+  when 'list' then select string_agg(r::text, ',') into it from "telepathine".list_5(args::jsonb, payload) r;
+  when 'read' then select string_agg(r::text, ',') into it from "telepathine".read_5(args::jsonb, payload) r;
+  when 'read_group' then select string_agg(r::text, ',') into it from "telepathine".read_group_5(args::jsonb, payload) r;
+  when 'replace' then select string_agg(r::text, ',') into it from "telepathine".replace_5(args::jsonb, payload) r;
+  when 'record_changes' then select string_agg(r::text, ',') into it from "telepathine".record_changes_5(args::jsonb, payload) r;
+  when 'page_items' then select string_agg(r::text, ',') into it from "telepathine".page_items_5(args::jsonb, payload) r;
   end case;
   unused := set_config('client_min_messages', 'warning', true);
   commit;
@@ -1906,7 +1933,7 @@ begin
 end$$;
 
 create or replace function "telepathine".place_2(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".place_4(args, payload)$$;
+as $$select * from "telepathine".place_5(args, payload)$$;
 create or replace procedure "telepathine".enqueue_3(args text, payload bytea, inout it text) language plpgsql as $$
 declare
   refusal text;
@@ -1915,12 +1942,14 @@ declare
 begin
   begin commit; exception when invalid_transaction_termination then refusal := sqlerrm; end;
   if deduped is null then
-    it := json_build_object('isInTransaction', refusal = "telepathine".block_refusal_4(),
-      'unknown', array(select * from "telepathine".stage_4(given, payload)));
+    select json_build_object('isInTransaction', refusal = "telepathine".block_refusal_5(),
+      'unknown', coalesce(json_agg(r) filter (where json_typeof(r) = 'string'), '[]'),
+      'earlier', json_agg(r) filter (where json_typeof(r) = 'array') -> 0)
+    into it from "telepathine".stage_5(given, payload) r;
   else
     insert into "telepathine".dedupes as old (id, due) values (deduped, 0) on conflict (id) do update set due = old.due;
-    it := json_build_object('isInTransaction', refusal = "telepathine".block_refusal_4(),
-      'unknown', '[]'::json, 'token', (select * from "telepathine".stage_4(given, payload)));
+    it := json_build_object('isInTransaction', refusal = "telepathine".block_refusal_5(),
+      'unknown', '[]'::json, 'token', (select * from "telepathine".stage_5(given, payload)));
   end if;
 end$$;
 
@@ -1933,30 +1962,30 @@ begin
     set transaction isolation level read committed;
   end if;
   case name
-  when 'use_items' then select string_agg(r::text, ',') into it from "telepathine".use_items_4(args::jsonb, payload) r;
-  when 'step' then select string_agg(r::text, ',') into it from "telepathine".step_4(args::jsonb, payload) r;
-  when 'put_blob' then select string_agg(r::text, ',') into it from "telepathine".put_blob_4(args::jsonb, payload) r;
-  when 'blob' then select string_agg(r::text, ',') into it from "telepathine".blob_4(args::jsonb, payload) r;
-  when 'place' then select string_agg(r::text, ',') into it from "telepathine".place_4(args::jsonb, payload) r;
-  when 'stage' then select string_agg(r::text, ',') into it from "telepathine".stage_4(args::jsonb, payload) r;
-  when 'renew' then select string_agg(r::text, ',') into it from "telepathine".renew_4(args::jsonb, payload) r;
-  when 'evict' then select string_agg(r::text, ',') into it from "telepathine".evict_4(args::jsonb, payload) r;
-  when 'peers' then select string_agg(r::text, ',') into it from "telepathine".peers_4(args::jsonb, payload) r;
-  when 'has' then select string_agg(r::text, ',') into it from "telepathine".has_4(args::jsonb, payload) r;
-  when 'abort' then select string_agg(r::text, ',') into it from "telepathine".abort_4(args::jsonb, payload) r;
-  when 'abort_some' then select string_agg(r::text, ',') into it from "telepathine".abort_some_4(args::jsonb, payload) r;
-  when 'revive' then select string_agg(r::text, ',') into it from "telepathine".revive_4(args::jsonb, payload) r;
-  when 'rules' then select string_agg(r::text, ',') into it from "telepathine".rules_4(args::jsonb, payload) r;
-  when 'set_rule' then select string_agg(r::text, ',') into it from "telepathine".set_rule_4(args::jsonb, payload) r;
-  when 'refund' then select string_agg(r::text, ',') into it from "telepathine".refund_4(args::jsonb, payload) r;
-  when 'empty_inbox' then select string_agg(r::text, ',') into it from "telepathine".empty_inbox_4(args::jsonb, payload) r;
-  when 'depths' then select string_agg(r::text, ',') into it from "telepathine".depths_4(args::jsonb, payload) r;
-  when 'list' then select string_agg(r::text, ',') into it from "telepathine".list_4(args::jsonb, payload) r;
-  when 'read' then select string_agg(r::text, ',') into it from "telepathine".read_4(args::jsonb, payload) r;
-  when 'read_group' then select string_agg(r::text, ',') into it from "telepathine".read_group_4(args::jsonb, payload) r;
-  when 'replace' then select string_agg(r::text, ',') into it from "telepathine".replace_4(args::jsonb, payload) r;
-  when 'record_changes' then select string_agg(r::text, ',') into it from "telepathine".record_changes_4(args::jsonb, payload) r;
-  when 'page_items' then select string_agg(r::text, ',') into it from "telepathine".page_items_4(args::jsonb, payload) r;
+  when 'use_items' then select string_agg(r::text, ',') into it from "telepathine".use_items_5(args::jsonb, payload) r;
+  when 'step' then select string_agg(r::text, ',') into it from "telepathine".step_5(args::jsonb, payload) r;
+  when 'put_blob' then select string_agg(r::text, ',') into it from "telepathine".put_blob_5(args::jsonb, payload) r;
+  when 'blob' then select string_agg(r::text, ',') into it from "telepathine".blob_5(args::jsonb, payload) r;
+  when 'place' then select string_agg(r::text, ',') into it from "telepathine".place_5(args::jsonb, payload) r;
+  when 'stage' then select string_agg(r::text, ',') into it from "telepathine".stage_5(args::jsonb, payload) r;
+  when 'renew' then select string_agg(r::text, ',') into it from "telepathine".renew_5(args::jsonb, payload) r;
+  when 'evict' then select string_agg(r::text, ',') into it from "telepathine".evict_5(args::jsonb, payload) r;
+  when 'peers' then select string_agg(r::text, ',') into it from "telepathine".peers_5(args::jsonb, payload) r;
+  when 'has' then select string_agg(r::text, ',') into it from "telepathine".has_5(args::jsonb, payload) r;
+  when 'abort' then select string_agg(r::text, ',') into it from "telepathine".abort_5(args::jsonb, payload) r;
+  when 'abort_some' then select string_agg(r::text, ',') into it from "telepathine".abort_some_5(args::jsonb, payload) r;
+  when 'revive' then select string_agg(r::text, ',') into it from "telepathine".revive_5(args::jsonb, payload) r;
+  when 'rules' then select string_agg(r::text, ',') into it from "telepathine".rules_5(args::jsonb, payload) r;
+  when 'set_rule' then select string_agg(r::text, ',') into it from "telepathine".set_rule_5(args::jsonb, payload) r;
+  when 'refund' then select string_agg(r::text, ',') into it from "telepathine".refund_5(args::jsonb, payload) r;
+  when 'empty_inbox' then select string_agg(r::text, ',') into it from "telepathine".empty_inbox_5(args::jsonb, payload) r;
+  when 'depths' then select string_agg(r::text, ',') into it from "telepathine".depths_5(args::jsonb, payload) r;
+  when 'list' then select string_agg(r::text, ',') into it from "telepathine".list_5(args::jsonb, payload) r;
+  when 'read' then select string_agg(r::text, ',') into it from "telepathine".read_5(args::jsonb, payload) r;
+  when 'read_group' then select string_agg(r::text, ',') into it from "telepathine".read_group_5(args::jsonb, payload) r;
+  when 'replace' then select string_agg(r::text, ',') into it from "telepathine".replace_5(args::jsonb, payload) r;
+  when 'record_changes' then select string_agg(r::text, ',') into it from "telepathine".record_changes_5(args::jsonb, payload) r;
+  when 'page_items' then select string_agg(r::text, ',') into it from "telepathine".page_items_5(args::jsonb, payload) r;
   end case;
   unused := set_config('client_min_messages', 'warning', true);
   commit;
@@ -1965,45 +1994,106 @@ begin
 end$$;
 
 create or replace function "telepathine".place_3(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".place_4(args, payload)$$;
+as $$select * from "telepathine".place_5(args, payload)$$;
+create or replace procedure "telepathine".enqueue_4(args text, payload bytea, inout it text) language plpgsql as $$
+declare
+  refusal text;
+  given jsonb := args;
+  deduped text := given->'jobs'->0->>'id';
+begin
+  begin commit; exception when invalid_transaction_termination then refusal := sqlerrm; end;
+  if deduped is null then
+    select json_build_object('isInTransaction', refusal = "telepathine".block_refusal_5(),
+      'unknown', coalesce(json_agg(r) filter (where json_typeof(r) = 'string'), '[]'),
+      'earlier', json_agg(r) filter (where json_typeof(r) = 'array') -> 0)
+    into it from "telepathine".stage_5(given, payload) r;
+  else
+    insert into "telepathine".dedupes as old (id, due) values (deduped, 0) on conflict (id) do update set due = old.due;
+    it := json_build_object('isInTransaction', refusal = "telepathine".block_refusal_5(),
+      'unknown', '[]'::json, 'token', (select * from "telepathine".stage_5(given, payload)));
+  end if;
+end$$;
+
+create or replace procedure "telepathine".call_4(name text, args text, payload bytea, inout it text) language plpgsql as $$
+declare
+  unused text;
+begin
+  if current_setting('transaction_isolation') <> 'read committed' then
+    commit;
+    set transaction isolation level read committed;
+  end if;
+  case name
+  when 'use_items' then select string_agg(r::text, ',') into it from "telepathine".use_items_5(args::jsonb, payload) r;
+  when 'step' then select string_agg(r::text, ',') into it from "telepathine".step_5(args::jsonb, payload) r;
+  when 'put_blob' then select string_agg(r::text, ',') into it from "telepathine".put_blob_5(args::jsonb, payload) r;
+  when 'blob' then select string_agg(r::text, ',') into it from "telepathine".blob_5(args::jsonb, payload) r;
+  when 'place' then select string_agg(r::text, ',') into it from "telepathine".place_5(args::jsonb, payload) r;
+  when 'stage' then select string_agg(r::text, ',') into it from "telepathine".stage_5(args::jsonb, payload) r;
+  when 'renew' then select string_agg(r::text, ',') into it from "telepathine".renew_5(args::jsonb, payload) r;
+  when 'evict' then select string_agg(r::text, ',') into it from "telepathine".evict_5(args::jsonb, payload) r;
+  when 'peers' then select string_agg(r::text, ',') into it from "telepathine".peers_5(args::jsonb, payload) r;
+  when 'has' then select string_agg(r::text, ',') into it from "telepathine".has_5(args::jsonb, payload) r;
+  when 'abort' then select string_agg(r::text, ',') into it from "telepathine".abort_5(args::jsonb, payload) r;
+  when 'abort_some' then select string_agg(r::text, ',') into it from "telepathine".abort_some_5(args::jsonb, payload) r;
+  when 'revive' then select string_agg(r::text, ',') into it from "telepathine".revive_5(args::jsonb, payload) r;
+  when 'rules' then select string_agg(r::text, ',') into it from "telepathine".rules_5(args::jsonb, payload) r;
+  when 'set_rule' then select string_agg(r::text, ',') into it from "telepathine".set_rule_5(args::jsonb, payload) r;
+  when 'refund' then select string_agg(r::text, ',') into it from "telepathine".refund_5(args::jsonb, payload) r;
+  when 'empty_inbox' then select string_agg(r::text, ',') into it from "telepathine".empty_inbox_5(args::jsonb, payload) r;
+  when 'depths' then select string_agg(r::text, ',') into it from "telepathine".depths_5(args::jsonb, payload) r;
+  when 'list' then select string_agg(r::text, ',') into it from "telepathine".list_5(args::jsonb, payload) r;
+  when 'read' then select string_agg(r::text, ',') into it from "telepathine".read_5(args::jsonb, payload) r;
+  when 'read_group' then select string_agg(r::text, ',') into it from "telepathine".read_group_5(args::jsonb, payload) r;
+  when 'replace' then select string_agg(r::text, ',') into it from "telepathine".replace_5(args::jsonb, payload) r;
+  when 'record_changes' then select string_agg(r::text, ',') into it from "telepathine".record_changes_5(args::jsonb, payload) r;
+  when 'page_items' then select string_agg(r::text, ',') into it from "telepathine".page_items_5(args::jsonb, payload) r;
+  end case;
+  unused := set_config('client_min_messages', 'warning', true);
+  commit;
+  it := '[' || coalesce(it, '') || ']';
+  if octet_length(it) > 16384 then perform set_config('tcp_user_timeout', '10000', true); end if;
+end$$;
+
+create or replace function "telepathine".place_4(args jsonb, payload bytea) returns setof json language sql
+as $$select * from "telepathine".place_5(args, payload)$$;
 
 create or replace function "telepathine".evict(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".evict_4(args, payload)$$;
+as $$select * from "telepathine".evict_5(args, payload)$$;
 create or replace function "telepathine".put_blob(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".put_blob_4(args, payload)$$;
+as $$select * from "telepathine".put_blob_5(args, payload)$$;
 create or replace function "telepathine".blob(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".blob_4(args, payload)$$;
+as $$select * from "telepathine".blob_5(args, payload)$$;
 create or replace function "telepathine".revive(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".revive_4(args, payload)$$;
+as $$select * from "telepathine".revive_5(args, payload)$$;
 if is_new then
 create or replace function "telepathine".step(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".step_4(args, payload)$$;
+as $$select * from "telepathine".step_5(args, payload)$$;
 create or replace function "telepathine".peers(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".peers_4(args, payload)$$;
+as $$select * from "telepathine".peers_5(args, payload)$$;
 create or replace function "telepathine".stage(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".stage_4(args, payload)$$;
+as $$select * from "telepathine".stage_5(args, payload)$$;
 create or replace function "telepathine".has(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".has_4(args, payload)$$;
+as $$select * from "telepathine".has_5(args, payload)$$;
 create or replace function "telepathine".abort(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".abort_4(args, payload)$$;
+as $$select * from "telepathine".abort_5(args, payload)$$;
 create or replace function "telepathine".rules(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".rules_4(args, payload)$$;
+as $$select * from "telepathine".rules_5(args, payload)$$;
 create or replace function "telepathine".set_rule(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".set_rule_4(args, payload)$$;
+as $$select * from "telepathine".set_rule_5(args, payload)$$;
 create or replace function "telepathine".refund(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".refund_4(args, payload)$$;
+as $$select * from "telepathine".refund_5(args, payload)$$;
 create or replace function "telepathine".depths(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".depths_4(args, payload)$$;
+as $$select * from "telepathine".depths_5(args, payload)$$;
 create or replace function "telepathine".list(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".list_4(args, payload)$$;
+as $$select * from "telepathine".list_5(args, payload)$$;
 create or replace function "telepathine".read(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".read_4(args, payload)$$;
+as $$select * from "telepathine".read_5(args, payload)$$;
 create or replace function "telepathine".read_group(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".read_group_4(args, payload)$$;
+as $$select * from "telepathine".read_group_5(args, payload)$$;
 create or replace function "telepathine".replace(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".replace_4(args, payload)$$;
+as $$select * from "telepathine".replace_5(args, payload)$$;
 create or replace function "telepathine".record_changes(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".record_changes_4(args, payload)$$;
+as $$select * from "telepathine".record_changes_5(args, payload)$$;
 insert into "telepathine".format select 1, '1.2.0' where not exists(select from "telepathine".format) on conflict do nothing;
 insert into "telepathine".counters
 select * from (values ('lock token', 0), ('removed records', (extract(epoch from clock_timestamp()) * 1000)::bigint), ('sweep', 0)) it(name, value)

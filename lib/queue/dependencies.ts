@@ -8,9 +8,13 @@ import { reportToAllPeers } from '../common/warnings.js'
  */
 export type DependencyStatus = 'open' | 'dead' | 'done' | 'failed' | 'unknown'
 
+/** How long an engine remembers that a job has failed, after the job's outcome has expired. */
+export const failureRetentionMs = 30 * 86_400_000
+
 /**
- * Warns that a job will run even though one of its dependencies is unknown and may have failed. Setting `lossKind`
- * makes every such job be counted, rather than only the first.
+ * Warns that a job will run even though one of its dependencies is unknown. That job may have succeeded long ago, but
+ * it may also have been rolled back or belong to another queue. Setting `lossKind` makes every such job be counted,
+ * rather than only the first.
  */
 export function warnUnknownDependency(service: string, token: string, unknown: string): void {
   reportToAllPeers({

@@ -85,7 +85,7 @@ export function rejectionError(why: RejectionReason, service: string, peer: stri
     case RejectionReason.draining:
       return new CallError('ERR_DRAINING', `${prefix}: the service is being withdrawn`, { peer })
     case RejectionReason.denied:
-      return new CallError('ERR_DENIED', `${prefix}: this caller is denied`, { peer })
+      return new CallError('ERR_DENIED', `${prefix}: this caller is denied`, { peer, maybeExecuted: true })
     case RejectionReason.keyReused:
       return new CallError('ERR_KEY_REUSED', `${prefix}: the key was used with a different input`, { peer })
     case RejectionReason.tooLarge:

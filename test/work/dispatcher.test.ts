@@ -910,7 +910,11 @@ t.test('a call fails with ERR_DENIED if its handler throws an error with that co
     throw new TelepathineError('ERR_DENIED', 'not for you')
   })
   await crew.sim.run(100)
-  t.match(await crew.error(crew.work(0).request('secret')), { code: 'ERR_DENIED', peer: crew.name(1) })
+  t.match(await crew.error(crew.work(0).request('secret')), {
+    code: 'ERR_DENIED',
+    peer: crew.name(1),
+    maybeExecuted: true,
+  })
 })
 
 t.test('supported value types arrive unchanged, and oversized values are rejected', async (t) => {

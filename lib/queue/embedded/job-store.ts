@@ -28,6 +28,7 @@ import { quarantineThreshold, quarantineRank } from '../quarantine.js'
 import { CountTable, JobState } from './count-table.js'
 import { DedupeTable } from './dedupe-table.js'
 import { ExpiryTable } from './expiry-table.js'
+import { FailureTable } from './failure-table.js'
 import { maxBatchSize, type HeldJob, HeldJobTable } from './held-table.js'
 import { type JobRow, type Key, type Table, type TableEntry, TypedTable, type WaitingRow } from './table.js'
 import { type DependencyWait, DependencyTable } from './wait-table.js'
@@ -58,6 +59,7 @@ export class EmbeddedJobStore {
   readonly #counts: CountTable
   readonly #heldJobs: HeldJobTable
   readonly #expiries: ExpiryTable
+  readonly #failures: FailureTable
   readonly #dependencies: DependencyTable
   readonly #dedupeTable: DedupeTable
   /** The last sequence number, if this transaction has used one. */
@@ -68,6 +70,7 @@ export class EmbeddedJobStore {
     this.#counts = new CountTable(this.#table)
     this.#heldJobs = new HeldJobTable(this.#table)
     this.#expiries = new ExpiryTable(this.#table, (token) => this.#removeOutcome(token))
+    this.#failures = new FailureTable(this.#table)
     this.#dependencies = new DependencyTable(this.#table, (token) => this.#dependencyStatus(token))
     this.#dedupeTable = new DedupeTable(this.#table, (token) => this.#getJob(token) !== undefined)
   }
@@ -86,8 +89,9 @@ export class EmbeddedJobStore {
         known = this.#getJobOrOutcome(token)
       }
       if (known !== undefined) return 'outcome' in known && this.#expiries.hasExpired(now) ? 'again' : 'dropped'
+      this.#failures.remove(token)
     }
-    const unknown = after?.tokens.find((dependency) => !this.has(dependency))
+    const unknown = after?.tokens.find((dependency) => this.#dependencyStatus(dependency) === 'unknown')
     this.#storeJob(added, this.#nextSeq(), now)
     return unknown === undefined ? 'stored' : { unknown }
   }
@@ -507,7 +511,7 @@ export class EmbeddedJobStore {
 
   #dependencyStatus(token: string): DependencyStatus {
     const known = this.#getJobOrOutcome(token)
-    if (known === undefined) return 'unknown'
+    if (known === undefined) return this.#failures.has(token) ? 'failed' : 'unknown'
     if ('outcome' in known) return isSuccess(known.outcome) ? 'done' : 'failed'
     return this.#table.has(['dead', known.service, known.seq]) ? 'dead' : 'open'
   }
@@ -620,6 +624,7 @@ export class EmbeddedJobStore {
     this.#counts.beginTransaction()
     this.#heldJobs.beginTransaction()
     this.#dependencies.beginTransaction()
+    this.#failures.beginTransaction(now)
     // The expiry table goes last, because removing expired outcomes changes entries in the other tables.
     this.#expiries.beginTransaction(now)
   }
@@ -710,6 +715,7 @@ export class EmbeddedJobStore {
   #storeFinalOutcome(token: string, outcome: Uint8Array, expiresAt: number): void {
     this.#table.put(['job', token], [outcome])
     this.#expiries.addOutcome(token, expiresAt)
+    if (!isSuccess(outcome)) this.#failures.add(token, expiresAt)
     if (this.#dependencies.hasDependentJobs) this.#notifyDependents(token, outcome)
   }
 

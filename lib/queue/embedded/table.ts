@@ -89,6 +89,12 @@ interface Schema {
   /** Outcomes and blobs that expire together. */
   fade: [[expiresAt: number, seq: number], readonly [tokens: readonly string[], blobs: readonly string[]]]
 
+  // failure-table.ts
+  /** A job that has failed. The row is the time until which that is remembered. */
+  failed: [[token: string], number]
+  /** An index of `failed` entries by that time. */
+  failedUntil: [[expiresAt: number, token: string], true]
+
   // wait-table.ts
   /** A job with dependencies. */
   wait: [

@@ -22,6 +22,7 @@
  * <name>.holder.<holder>           a liveness check, to which a lock request responds while it holds its lock
  * <name>.schedule.<name>           a schedule; see `records.ts`
  * <name>.value.<group>.<key>       a value; see `values.ts`
+ * <name>.failure.<token>           a job that has failed, kept longer than its outcome; see `waits.ts`
  * <name>.after.…                   job dependencies; see `waits.ts`
  * <name>.rules                     announces a changed pause state or rate limit; not stored; see `job-controls.ts`
  * <name>.cancelled                 announces a cancelled job; not stored
@@ -255,15 +256,17 @@ export class JetStreamEngine implements Engine {
       return 'stored'
     }
     let staleJob: StoredMessage | undefined
+    const [earlier, failure] = await Promise.all([this.outcome(token), this.#dependencyWaits.findFailure(token)])
     // The stream rejects a second job with the same idempotency key only while the first job is unfinished, so also
     // check whether the key has an outcome.
-    for (let tries = 0; (await this.outcome(token)) === undefined; tries++) {
+    for (let tries = 0, outcome = earlier; outcome === undefined; tries++, outcome = await this.outcome(token)) {
       if (tries === maxPublishAttempts)
         throw new TelepathineError('ERR_QUEUE', `JetStream keeps rejecting the job ${token}`)
       if (
         (await this.#streamClient.publish(subject, bytes, headers, { lastSubjectSequence: staleJob?.seq ?? 0 })) > 0
       ) {
         if (staleJob !== undefined) await this.#streamClient.remove('jobs', staleJob.seq)
+        if (failure !== undefined) await this.#dependencyWaits.forgetFailure(token, failure)
         return 'stored'
       }
       staleJob = await this.#streamClient.last('jobs', ...subject)

@@ -43,6 +43,7 @@ const streamKinds = [
   'outcomes',
   'blobs',
   'hops',
+  'failures',
   'leases',
   'locks',
   'schedules',

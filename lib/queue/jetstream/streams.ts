@@ -4,6 +4,7 @@ import type { NatsConnection } from '@nats-io/transport-node'
 import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
 import { errorCodeOf } from '../../common/thrown.js'
+import { failureRetentionMs } from '../dependencies.js'
 import { ServerCode } from './codes.js'
 import type { StreamClient, StreamKind } from './messages.js'
 import { msToNanos } from './puller.js'
@@ -186,6 +187,12 @@ export class QueueStreams {
         name: messages.streamName('hops'),
         subjects: [messages.subject('hops', '*')],
         max_age: msToNanos(requeueCountRetentionMs),
+      },
+      {
+        ...last,
+        name: messages.streamName('failures'),
+        subjects: [messages.subject('failure', '*')],
+        max_age: msToNanos(this.#keepMs + failureRetentionMs),
       },
     ]
     this.#leaseStream = {

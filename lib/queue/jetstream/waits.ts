@@ -26,6 +26,9 @@ export interface StreamDependenciesDeps {
  * <name>.after.failed.<waiter>         the token of a dependency that has failed permanently
  * ```
  *
+ * A failure is also stored under `<name>.failure.<token>`, in a stream that outlasts the outcomes, for waiters that are
+ * added later. If a newer job gets the same token, the message is replaced by one with a `Reused` header.
+ *
  * A failing job stores its outcome and then reads the links, whereas a new waiter stores its links and then reads the
  * outcomes. If they race, at least one of them therefore sees the other. Successes aren't propagated to waiters,
  * because that would cost a request for every job.
@@ -72,21 +75,33 @@ export class StreamDependencies {
   }
 
   /**
-   * If a job has failed permanently, records the failure for the jobs that depend on it, and removes the links to its
-   * own dependencies.
+   * If a job has failed permanently, records the failure for the jobs that depend on it now or later, and removes the
+   * links to its own dependencies.
    */
   async propagateFailure(job: DependentJob): Promise<void> {
     const { messages } = this.#deps
+    if ((await this.#getFinalStatus(job.token)) !== 'failed') return
+    await messages.publish(['failure', job.token], emptyBytes)
     const id = getDependentJobId(job)
     const [links, own] = await Promise.all([
       messages.subjects('after', messages.subject('after', job.token, '*')),
       this.#listLinks(id),
     ])
-    if (links.length + own.length === 0 || (await this.#getFinalStatus(job.token)) !== 'failed') return
     await forEachInBatches(links, (link) =>
       this.#storeLink('failed', link.split('.').at(-1) as string, Buffer.from(job.token)),
     )
     if (own.length > 0) await messages.purge('after', messages.subject('after', '*', id))
+  }
+
+  /** Resolves to the sequence number of the message that records a job's failure, or to undefined if there is none. */
+  async findFailure(token: string): Promise<number | undefined> {
+    const failure = await this.#deps.messages.last('failures', 'failure', token)
+    return failure?.headers.has('Reused') === false ? failure.seq : undefined
+  }
+
+  /** Forgets a failure because a new job has the same token. Does nothing if that job has already failed too. */
+  async forgetFailure(token: string, seq: number): Promise<void> {
+    await this.#deps.messages.publish(['failure', token], emptyBytes, { Reused: '1' }, { lastSubjectSequence: seq })
   }
 
   async #checkLinks(id: string, links: readonly string[]): Promise<DependencyReadiness> {
@@ -129,10 +144,10 @@ export class StreamDependencies {
     const { messages, isUnfinished } = this.#deps
     if (await isUnfinished(token)) return 'open'
     const letter = await messages.last('dead', 'dead', '*', token)
-    return (
-      (await this.#getFinalStatus(token)) ??
-      (letter !== undefined ? 'dead' : (await isUnfinished(token)) ? 'open' : 'unknown')
-    )
+    const status = (await this.#getFinalStatus(token)) ?? (letter && 'dead')
+    if (status !== undefined) return status
+    if (await isUnfinished(token)) return 'open'
+    return (await this.findFailure(token)) === undefined ? 'unknown' : 'failed'
   }
 
   async #getFinalStatus(token: string): Promise<DependencyStatus | undefined> {

@@ -69,10 +69,10 @@ as $$select * from @.${name}#(args, payload)$$;`,
     .join('')
 
 /**
- * Redirects the entry points of versions 2 and 3 to the current functions, because the functions of those versions
- * would never claim a quarantined job.
+ * Redirects the entry points of versions 2 to 4 to the current functions. The functions of those versions would forget
+ * a failed job along with its outcome, and those of versions 2 and 3 would never claim a quarantined job.
  */
-const legacyEntryPointsSql = ['_2', '_3']
+const legacyEntryPointsSql = ['_2', '_3', '_4']
   .map((it) => proceduresSql(entryPoints, it) + forwardersSql(['place'], it))
   .join('')
 

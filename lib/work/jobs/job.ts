@@ -155,12 +155,11 @@ export function decodeStoredValue({ format, bytes }: StoredValue, blob: Uint8Arr
 
 /** Creates the error that users receive for a failed job. */
 export function jobError({ code, message, peer, record, attempt }: JobFailure): TelepathineError {
-  // `ERR_ABORTED` can mean that the job was discarded as a dead letter, in which case it has probably run. With
-  // `ERR_DENIED`, the job is considered executed only if it had an earlier attempt.
+  // `ERR_ABORTED` can mean that the job was discarded as a dead letter, in which case it has probably run.
   const hasStarted = code === 'ERR_HANDLER' || code === 'ERR_PEER_LOST' || code === 'ERR_ABORTED'
   return new CallError(code, message, {
     peer,
-    maybeExecuted: hasStarted || attempt > (code === 'ERR_DENIED' ? 1 : 0),
+    maybeExecuted: hasStarted || attempt > 0,
     ...(record !== undefined && { cause: new RemoteError(record, peer) }),
   })
 }

@@ -36,6 +36,22 @@ t.test('removes expired outcomes without scanning the unexpired ones', (t) => {
   t.end()
 })
 
+t.test('a failure is remembered for 30 days after its outcome has expired, and then removed', (t) => {
+  const table = new UndoableTable()
+  const jobStore = new EmbeddedJobStore(table)
+  const job = { service: 'heir', bytes: new Uint8Array(1), delayMs: 0, priority: 0, isKeyed: false }
+  const addDependent = (now: number): unknown => {
+    jobStore.beginTransaction(now)
+    return jobStore.add({ ...job, token: `heir${now}`, after: { tokens: ['failing'], expiresAt: Infinity } }, now)
+  }
+  doJob(jobStore, 'failing', 0, 1_000)
+  t.equal(addDependent(30 * 86_400_000), 'stored')
+  t.notOk(jobStore.has('failing'))
+  t.strictSame(addDependent(30 * 86_400_000 + 61_000), { unknown: 'failing' })
+  t.strictSame([...table.getRange({ start: ['failed'], end: ['failee'] })], [])
+  t.end()
+})
+
 t.test('changes from a failed transaction do not leak into the next one', (t) => {
   const table = new UndoableTable()
   const jobStore = new EmbeddedJobStore(table)

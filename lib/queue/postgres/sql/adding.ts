@@ -68,7 +68,8 @@ begin
     select other, case when '!' || other = any(job.staged_predecessors) then 'failed' else coalesce(
       (select state from jobs where token = other and (id + 0 < job.id or other = any(job.staged_predecessors))),
       (select 'ready' from inbox where token = other and (id + 0 < job.id or other = any(job.staged_predecessors))
-        limit 1)) end as fate
+        limit 1),
+      (select 'failed' from failures where token = other)) end as fate
     from unnest(job.predecessors) other),
   linked as (
     insert into links select job.token, other, fate = 'failed' from fates where fate <> 'done' on conflict do nothing)
@@ -159,7 +160,8 @@ end`,
 /**
  * Adds a job, or a `BlobChunk` of its blob, within the user's transaction, without locking any other row. Returns the
  * dependencies that the transaction can't see. The final outcomes of the other dependencies are recorded with the job,
- * because they may expire before the commit. For a `DedupedArgument`, it instead locks the waiting job and returns that
+ * because they may expire before the commit. For a duplicate, it also returns an array that describes
+ * the earlier job; see `StagedJobResult`. For a `DedupedArgument`, it instead locks the waiting job and returns that
  * job's token.
  *
  * The function first checks that the client is connected to the queue's database. The check passes if this process has
@@ -171,6 +173,7 @@ const stageJobSql = defineEntryPoint(
   `
 declare
   job @.inbox;
+  earlier @.jobs;
   unknown text[];
 begin
   if not exists(select from processes where id = (args->>'process')::uuid) then
@@ -190,10 +193,21 @@ begin
     return;
   end if;
   job := (parse#(args->'jobs', ${nowMs}))[1];
+  if job.is_keyed then
+    select * into earlier from jobs where token = job.token;
+    if earlier.state = 'failed' and earlier.due > ${nowMs} then
+      return next json_build_array('finished', null, earlier.outcome);
+      -- the job must not run if the earlier outcome expires before the commit, because its caller gets an error
+      if job.blob is not null then perform expire_blob#(job.blob); end if;
+      return;
+    elsif earlier.state in ('ready', 'delayed', 'blocked') then
+      return next json_build_array('waiting', case when earlier.state = 'delayed' then earlier.due end, earlier.bytes);
+    end if;
+  end if;
   if job.predecessors is not null then
     with fates as materialized (
       select other, coalesce((select 'staged' from inbox where token = other limit 1),
-        (select state from jobs where token = other)) as fate
+        (select state from jobs where token = other), (select 'failed' from failures where token = other)) as fate
       from unnest(job.predecessors) other)
     select array(select other from fates where fate is distinct from 'done'),
       array(select case when fate = 'failed' then '!' else '' end || other from fates

@@ -162,6 +162,12 @@ const lossesTableSql = `
 create table @.losses (id bigint primary key) ${autovacuumOptions};
 `
 
+const failuresTableSql = `
+-- The tokens of failed jobs whose outcomes have expired. due: when the sweep removes the row.
+create table @.failures (token text collate "C" primary key, due bigint not null) ${autovacuumOptions};
+create index failures_due on @.failures (due);
+`
+
 /** A schema migration. It is skipped if the table or index named in `creates` already exists. */
 export interface TableChange {
   readonly creates: string
@@ -178,4 +184,5 @@ export const tableChanges: readonly TableChange[] = [
   { creates: 'items', sql: itemsTableSql },
   { creates: 'dedupes', sql: dedupesTableSql },
   { creates: 'losses', sql: lossesTableSql },
+  { creates: 'failures', sql: failuresTableSql },
 ]

@@ -5,6 +5,7 @@
  * when it fails. Finding one remaining row is therefore usually enough to show that a job can't start. The exception is
  * that the version 1 functions (see `../schema.ts`) don't remove the rows for successful dependencies.
  */
+import { failureRetentionMs } from '../../dependencies.js'
 import { defineHelper, stateIn, leaseMs, maxLinks, successorExpiryMs, maxRows } from './define.js'
 
 /**
@@ -36,6 +37,7 @@ begin
   for link in select predecessor, case when is_failed then 'failed' else coalesce(
       (select state from jobs where token = predecessor),
       (select 'ready' from inbox where token = predecessor limit 1),
+      (select 'failed' from failures where token = predecessor),
       'done') end as fate
     from links where waiter = job order by predecessor desc
   loop
@@ -222,7 +224,7 @@ const isPending = `predecessor = job.token
 
 /**
  * Removes jobs whose outcomes have expired. It first passes each outcome on to any dependent jobs, so that they keep a
- * record of a failed dependency.
+ * record of a failed dependency. For jobs that are added later, the failure is recorded in the `failures` table.
  *
  * `room` is the approximate number of dependency links to process. If a job has more, it isn't removed yet, and its
  * `bytes` column records the last dependent job that was processed.
@@ -273,7 +275,10 @@ begin
     tokens := array(select unnest(tokens) except select unnest(kept));
     return next '["unswept"]';
   end if;
-  with gone as (delete from jobs where token = any(tokens) returning id, turn, attempt)
+  with gone as (delete from jobs where token = any(tokens) returning token, state, id, turn, attempt),
+  remembered as (insert into failures select token, now_ms + ${failureRetentionMs} from gone where state = 'failed'
+    on conflict (token) do update set due = excluded.due),
+  superseded as (delete from failures where token = any(array(select token from gone where state = 'done')))
   delete from losses where id = any(array(select id from gone where attempt > 1 or turn > 1));
   if cardinality(doomed) + cardinality(relieved) > 0 then
     return query select * from release#(
