@@ -7,6 +7,7 @@ import { schemaSql } from '../../../lib/queue/postgres/schema.js'
 import * as presentWork from '../../../lib/work/index.js'
 import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { releasedPackage } from '../../fixtures/release.js'
+import { until } from '../../fixtures/until.js'
 import { captureWarnings } from '../../fixtures/warnings.js'
 import { noPostgres, postgres, sql } from '../fixtures/postgres.js'
 import { asRole, createRoles, grantToPlain, restoreDump } from './fixtures/dumps.js'
@@ -73,7 +74,11 @@ t.test('sharing a schema with the previous release', { skip: noPostgres ?? false
   }
 
   for (const [origin, create] of Object.entries({
-    'created by the previous release': () => created(released.schemaSql),
+    'created by the previous release, and upgraded': async () => {
+      const schema = await created(released.schemaSql)
+      await sql(schema.url, schemaSql(schema.name))
+      return schema
+    },
     'created by this release': () => created(schemaSql),
     'upgraded from version 1': upgraded,
   })) {
@@ -87,6 +92,18 @@ t.test('sharing a schema with the previous release', { skip: noPostgres ?? false
       t.notMatch(warnings.join(), /schema|transaction/)
     })
   }
+
+  await t.test('an upgrade makes a running process of the previous release remember failed jobs', async (t) => {
+    const schema = await created(released.schemaSql)
+    const { work } = await start(t, old, schema)
+    await sql(schema.url, schemaSql(schema.name))
+    const canceled = await work.enqueue('unserved')
+    await work.cancel(canceled)
+    await schema.sql('update @.jobs set due = 0')
+    await until(async () => !(await work.has(canceled)))
+    work.serve('dependent', () => 'ran', { durable: true })
+    await t.rejects(work.outcome(await work.enqueue('dependent', '', { after: [canceled] })), { code: 'ERR_ABORTED' })
+  })
 
   await t.test('both releases interoperate if the previous one started before the schema was upgraded', async (t) => {
     const { schema } = await restoreDump(t, server, '1.3.0')

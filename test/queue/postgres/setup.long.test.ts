@@ -242,6 +242,7 @@ t.test(
     t.teardown(() => server.remove())
     await createRoles(server)
     const [current, outdated] = [await restoreDump(t, server, '1.9.0'), await restoreDump(t, server, '1.4.0')]
+    await sql(current.schema.url, schemaSql(current.schema.name))
     const urls = [asRole(current.schema, 'plain').url, asRole(outdated.schema, 'keeper').url] as const
     await using queue = await openQueue(urls[0])
     await queue.store('s').set('k', 1)
