@@ -2,6 +2,12 @@
 import { invalidArgument } from '../common/arguments.js'
 
 /**
+ * Opens a directory whatever its queue name is, and doesn't give it one. It is for tools that copy the directory. Users
+ * can't pass it, because it isn't a valid name.
+ */
+export const anyQueueName = '*'
+
+/**
  * Returns the path in a `file:` URL, which may be relative.
  *
  * @throws TelepathineError `ERR_OPTION` if the URL is invalid

@@ -5,6 +5,7 @@
  *
  * - `environment.ts` wraps the LMDB environment that this process has open, and `open-coordinator.ts` prevents commits
  *   while a process opens it.
+ * - `queue-name.ts` keeps queues with different names from sharing the directory.
  * - `sibling-processes.ts` connects the processes to each other, using the sockets in `socket-directory.ts`.
  * - `transaction.ts` writes without making other processes wait for this process's event loop.
  */
@@ -17,8 +18,10 @@ import { explainWriteError } from '../../common/disk/unwritable.js'
 import { TelepathineError } from '../../common/errors.js'
 import { EmbeddedEngine, type EmbeddedHost } from '../embedded/engine.js'
 import type { Engine, EngineBackup, EngineSettings } from '../engine.js'
+import { anyQueueName } from '../file-url.js'
 import { type Environment, type EnvironmentHandle, ensureDirectory, openEnvironment } from './environment.js'
 import { fileMode, hideFromOthers } from './permissions.js'
+import { claimQueueName } from './queue-name.js'
 import { SiblingProcesses } from './sibling-processes.js'
 import { TransactionGate } from './open-coordinator.js'
 import { batchOptions, type Database } from './transaction.js'
@@ -34,9 +37,10 @@ const maxProcesses = 4_096
 /**
  * Opens a queue in a directory.
  *
- * @throws Rejects with a `TelepathineError` with code `ERR_QUEUE` if the queue can't be opened.
+ * @throws Rejects with a `TelepathineError` with code `ERR_OPTION` if the directory belongs to a queue with another
+ *   name, or `ERR_QUEUE` if the queue can't be opened.
  */
-export async function open(path: string, { keepMs }: EngineSettings): Promise<Engine> {
+export async function open(path: string, { name, keepMs }: EngineSettings): Promise<Engine> {
   const gate = new TransactionGate()
   let siblings: SiblingProcesses | undefined
   let handle: EnvironmentHandle | undefined
@@ -66,13 +70,19 @@ export async function open(path: string, { keepMs }: EngineSettings): Promise<En
     // Files that were copied here, or that an earlier release created, can be world-readable.
     const paths = [join(dir, 'data.mdb'), join(dir, 'lock.mdb'), siblings.sockets.addressOf(siblings.id)]
     await Promise.all(paths.map(hideFromOthers))
-    const engine = new LMDBEngine(new DirectoryHost(handle, siblings, gate), keepMs)
+    const host = new DirectoryHost(handle, siblings, gate)
+    const storedName = name === anyQueueName ? name : await claimQueueName(host, name)
+    if (storedName !== name) {
+      const issue = `queue name must be "${storedName}" for the directory ${path}, got "${name}"`
+      throw new TelepathineError('ERR_OPTION', `${issue}: pass that name, or use one directory for each queue`)
+    }
+    const engine = new LMDBEngine(host, keepMs)
     siblings.connectTo(await engine.register(), engine)
     return engine
   } catch (cause) {
     siblings?.close()
     await handle?.close().catch((error: unknown) => log('%O', error))
-    if (errorCodeOf(cause) === 'ERR_MODULE_NOT_FOUND') throw cause
+    if (errorCodeOf(cause) === 'ERR_MODULE_NOT_FOUND' || errorCodeOf(cause) === 'ERR_OPTION') throw cause
     const why = cause instanceof TelepathineError ? cause.message : explainWriteError(cause)
     throw new TelepathineError('ERR_QUEUE', `the queue in ${path} cannot be opened: ${why}`, { cause })
   }
