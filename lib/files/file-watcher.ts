@@ -279,7 +279,7 @@ export class FileWatcher {
   /**
    * Uses a temporary probe file to determine whether the root is still the same directory. This is needed on file
    * systems without birthtimes, where a new directory can have the same stats as the old one. Probing can disturb other
-   * programs, so it is done only if a file is missing. Resolves to undefined if the probe is skipped or inconclusive.
+   * programs, so it is done only if a file is missing. Resolves to undefined if the probe is skipped.
    */
   async #probeRoot(oldWatcher: RootWatcher | undefined): Promise<boolean | undefined> {
     if (!oldWatcher || this.#hasBirthTime || !this.deletionDetector.hasMissingFile) return undefined

@@ -30,8 +30,10 @@ export class RootWatcher {
 
   /**
    * Resolves to whether `earlier` watches the same directory as this instance. To find out, this creates a temporary
-   * probe file and checks whether both watchers see it. Resolves to undefined if the probe fails, for example in a
-   * read-only directory.
+   * probe file and checks whether both watchers see it. Resolves to undefined if either watcher couldn't be created.
+   *
+   * Resolves to false if the probe fails, for example in a full or read-only directory. Mistaking a directory for a new
+   * one only restores its deleted files, whereas the opposite mistake deletes files on all other peers.
    */
   async isSameAs(earlier: RootWatcher): Promise<boolean | undefined> {
     if (!this.#watcher || !earlier.#watcher) return undefined
@@ -45,13 +47,13 @@ export class RootWatcher {
       // Remove the probe immediately, because `tar` and `cp` fail if a file disappears after they have listed it.
       writeFileSync(probe, '', { flag: 'wx' })
       unlinkSync(probe)
-      if (!(await raceTimeout(systemClock, probeTimeoutMs, seen.promise))) return undefined
+      if (!(await raceTimeout(systemClock, probeTimeoutMs, seen.promise))) return false
       // Give the earlier watcher time to receive the event, because the order in which two watchers receive it isn't
       // specified.
       await new Promise(setImmediate)
       return isSame
     } catch {
-      return undefined
+      return false
     } finally {
       this.#watcher.off('change', onOwn)
     }

@@ -92,11 +92,21 @@ for (const [kind, birthOf] of [
   })
 }
 
-t.test("syncs deletions even if it can't write the file that detects a recreated directory", onLinux, async (t) => {
+for (const code of ['ENOSPC', 'EACCES']) {
+  t.test(`a recreated directory deletes nothing if the probe file fails with ${code}`, onLinux, async (t) => {
+    const { other, sandbox, recreate, handled, withdrawn } = await synced(t)
+    recreate()
+    sandbox.stub(fs, 'writeFileSync').throws(new Error(code))
+    syncBuiltinESMExports()
+    await handled(3)
+    t.strictSame([[...withdrawn], await filesOf(other)], [[], files])
+  })
+}
+
+t.test("syncs deletions from an unchanged directory even if it can't write a probe file", onLinux, async (t) => {
   const { folder, sandbox, handled, withdrawn } = await synced(t)
   for (const name of Object.keys(files)) rmSync(join(folder, name))
-  utimesSync(folder, 1, 1)
-  sandbox.stub(fs, 'writeFileSync').throws(new Error('EACCES'))
+  sandbox.stub(fs, 'writeFileSync').throws(new Error('ENOSPC'))
   syncBuiltinESMExports()
   await handled(3)
   t.same([...withdrawn].sort(), Object.keys(files))
