@@ -16,6 +16,7 @@ import { dirname, join, sep } from 'node:path'
 import { createDurableFile } from '../common/disk/durable-file.js'
 import { redactedError } from '../common/arguments.js'
 import { TelepathineError } from '../common/errors.js'
+import { errorCodeOf } from '../common/thrown.js'
 import { DirectoryModes } from './directory-modes.js'
 import { type DirectoryIdentity, identifyParentDir, isSameDirectory } from './directory-identity.js'
 import { fileNameError } from './name.js'
@@ -434,6 +435,11 @@ const notAFileCodes = new Set<string | undefined>(['ENOENT', 'ENOTDIR', 'ELOOP',
 export function isMissing(error: unknown): boolean {
   const { code } = error as NodeJS.ErrnoException
   return code === 'ENOENT' || code === 'ENOTDIR' || code === 'ELOOP'
+}
+
+/** Whether a file system error means that the disk or the user's quota is full. */
+export function isDiskFull(error: unknown): boolean {
+  return errorCodeOf(error) === 'ENOSPC' || errorCodeOf(error) === 'EDQUOT'
 }
 
 /** A `catch` handler that returns undefined if the path doesn't exist, and rethrows any other error. */

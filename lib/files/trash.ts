@@ -4,10 +4,16 @@ import { type FileHandle, opendir, stat, statfs, unlink } from 'node:fs/promises
 import { basename, dirname, join, sep } from 'node:path'
 import { every } from '../common/async/timers.js'
 import { createDurableFile } from '../common/disk/durable-file.js'
-import { errorCodeOf } from '../common/thrown.js'
 import { systemClock } from '../common/time/clock.js'
 import type { Reporter } from '../common/warnings.js'
-import { ignoreMissing, type BackupStore, openFile, readStableFile, removeIfEmpty } from './shared-directory.js'
+import {
+  ignoreMissing,
+  type BackupStore,
+  isDiskFull,
+  openFile,
+  readStableFile,
+  removeIfEmpty,
+} from './shared-directory.js'
 import { shortHash } from './listing.js'
 import { journalPrefix } from './name.js'
 import { blockBytes, type TrashLimits } from './options.js'
@@ -29,9 +35,9 @@ export interface TrashDeps {
   readonly reporter: Pick<Reporter, 'report'>
   /**
    * A fallback that saves a file's contents if copying it to the trash fails for any reason other than a full disk.
-   * Resolves to the copy's path.
+   * Resolves to the copy's path, or to undefined if that fails too.
    */
-  readonly saveElsewhere?: (name: string, data: Uint8Array) => Promise<string>
+  readonly saveElsewhere?: (name: string, data: Uint8Array) => Promise<string | undefined>
 }
 
 interface TrashedFile {
@@ -85,14 +91,14 @@ export class Trash implements BackupStore {
     deps.reporter.report({
       code: 'ERR_OPTION',
       subject: `trash inside ${dir}`,
-      cause: `the trash is ${describeUnsafeLocation(dir)}`,
+      cause: `the trash is inside the shared directory ${dir}, where a web server could publish deleted files`,
       remedy: 'set the stateDirectory option to a directory outside it, or set the trash option to false',
     })
   }
 
   /**
-   * Saves a copy of a file, or emits a warning if it can't. Rejects only if the `saveElsewhere` fallback is used, and
-   * either the file can't be read or saving it fails for a reason other than a full disk.
+   * Saves a copy of a file, or emits a warning if it can't. Rejects only if the `saveElsewhere` fallback is used and the
+   * file can't be read.
    */
   async backUp(name: string, path: string): Promise<void> {
     try {
@@ -102,13 +108,12 @@ export class Trash implements BackupStore {
       if (isDiskFull(error)) return this.#warnNoSpaceForCopy(name)
       const { dir, saveElsewhere, reporter } = this.#deps
       const file = saveElsewhere && (await readStableFile(path, name, Infinity))
-      const keptAt = file && (await saveElsewhere(name, file.data).catch(ignoreDiskFull))
+      const keptAt = file && (await saveElsewhere(name, file.data))
       const effect = keptAt ? `are kept in ${dirname(keptAt)}, with no limit` : 'are not kept'
-      const risk = keptAt && isInside(keptAt, dir) ? `, so the copy is stored ${describeUnsafeLocation(dir)}` : ''
       reporter.report({
         code: 'ERR_DENIED',
         subject: `trash ${(error as NodeJS.ErrnoException).code} ${dir}`,
-        cause: `a file in ${dir} cannot be copied to the trash${risk}`,
+        cause: `a file in ${dir} cannot be copied to the trash`,
         detail: `old contents such as those of ${JSON.stringify(name)} ${effect} (${String(error)})`,
         remedy:
           'set the stateDirectory option to a writable directory with free space, or set the trash option to false',
@@ -377,16 +382,6 @@ function roundUpToBlocks(size: number): number {
   return Math.max(1, Math.ceil(size / blockBytes)) * blockBytes
 }
 
-function isDiskFull(error: unknown): boolean {
-  return errorCodeOf(error) === 'ENOSPC' || errorCodeOf(error) === 'EDQUOT'
-}
-
-/** A `catch` handler that returns undefined if the disk is full, and rethrows any other error. */
-function ignoreDiskFull(error: unknown): undefined {
-  if (isDiskFull(error)) return undefined
-  throw error
-}
-
 /**
  * Whether a path is a real directory that is safe to use as the trash. In a sticky directory such as /tmp, it must be
  * owned by this user, because another user could have created it. Elsewhere, ownership isn't checked, because network
@@ -421,8 +416,4 @@ function realPathOf(path: string): string {
 
 function isInside(file: string, dir: string): boolean {
   return join(realPathOf(dirname(file)), sep).startsWith(join(realPathOf(dir), sep))
-}
-
-function describeUnsafeLocation(dir: string): string {
-  return `inside the shared directory ${dir}, where a web server could publish deleted files`
 }

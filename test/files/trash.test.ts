@@ -146,17 +146,17 @@ for (const Kind of [FileOutput, FileSync]) {
 
   t.test(`${Kind.name} warns and continues if the trash can't be written`, async (t) => {
     const [folder, stateDirectory, peers] = [await emptyFolder(t), join(await emptyFolder(t), 'file'), new Peers()]
-    writeFileSync(stateDirectory, '')
     const a = peers.add('a')
     a.set('file:x', { data: '1', time: 1 })
     const warnings = await captureWarnings(async () => {
       await using share = await new Kind(peers.add('b').peer, folder, { stateDirectory }).ready()
+      rmSync(stateDirectory, { recursive: true })
+      writeFileSync(stateDirectory, '')
       a.set('file:x', { data: '2', time: 2 })
       await new Promise((resolve) => share.once('written', resolve))
     })
     t.match(warnings.join(), /cannot be copied to the trash/)
-    t.equal(/inside the shared directory.*web server/.test(warnings.join()), Kind === FileSync)
-    t.strictSame(Object.values(await filesOf(folder)).sort(), Kind === FileSync ? ['1', '2'] : ['2'])
+    t.strictSame(await filesOf(folder), { x: '2' })
   })
 
   t.test(`${Kind.name} rejects an invalid trash option`, async (t) => {
