@@ -1,15 +1,17 @@
-import type { FileOnDisk, Permissions } from './shared-directory.js'
+import { type FileOnDisk, type Permissions, permissionsOnDisk } from './shared-directory.js'
 import type { DirectoryIdentity } from './directory-identity.js'
+import type { ModeRestriction } from './mode-restriction.js'
 import { SyncJournal } from './sync-journal.js'
 import { pickAncestry, type FileRecord, type FileVersion, hashContents, pickPermissions, versionOf } from './record.js'
 
 /** The most recently synced version of a file. */
 export interface BaseVersion extends FileVersion {
   /**
-   * The file's actual permissions on this disk. They can differ from the published ones, because some file systems
-   * don't store permissions.
+   * The file's permissions on this disk, without its `restriction`. They can differ from the published ones, because
+   * some file systems don't store permissions.
    */
   readonly onDisk?: Permissions | undefined
+  readonly restriction?: ModeRestriction | undefined
   /** The identity of the directory that contained the file when it was synced. Stored journals may lack it. */
   readonly home?: DirectoryIdentity | undefined
   /**
@@ -25,6 +27,11 @@ interface JournalEntry extends Partial<Omit<BaseVersion, 'time'>> {
   readonly deletedAt?: number
   /** The version's timestamp, in Unix ms. */
   readonly latest?: number
+  /**
+   * Takes the place of `onDisk` if the file has a restriction. `onDisk` then has the restricted mode, so that a release
+   * that doesn't know about restrictions doesn't publish it as a change.
+   */
+  readonly unrestricted?: Permissions | undefined
 }
 
 /** A placeholder for the hash of a stored entry that lacks one. It never matches a real hash. */
@@ -51,9 +58,10 @@ export class BaseVersions {
   get(name: string): BaseVersion | undefined {
     const entry = this.journal.entries.get(name)
     if (!entry) return undefined
-    const { deletedAt, latest = 0, hash = unknownHash, onDisk, home, yields } = entry
+    const { deletedAt, latest = 0, hash = unknownHash, restriction, home, yields } = entry
     if (deletedAt !== undefined) return { time: deletedAt, hash: '', home, yields, ...pickAncestry(entry) }
-    return { time: latest, hash, onDisk, home, yields, ...pickPermissions(entry), ...pickAncestry(entry) }
+    const onDisk = entry.unrestricted ?? entry.onDisk
+    return { time: latest, hash, onDisk, restriction, home, yields, ...pickPermissions(entry), ...pickAncestry(entry) }
   }
 
   /**
@@ -74,6 +82,9 @@ export class BaseVersions {
   async set(name: string, base: BaseVersion | undefined): Promise<void> {
     if (!base) return this.journal.set(name, undefined)
     const { time, hash, ...rest } = base
-    await this.journal.set(name, hash === '' ? { deletedAt: time, ...rest } : { latest: time, hash, ...rest })
+    if (hash === '') return this.journal.set(name, { deletedAt: time, ...rest })
+    const { restriction, onDisk } = base
+    const restricted = restriction && { onDisk: permissionsOnDisk(restriction.actual), unrestricted: onDisk }
+    await this.journal.set(name, { latest: time, hash, ...rest, ...restricted })
   }
 }

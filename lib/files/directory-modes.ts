@@ -1,6 +1,7 @@
 import { chmodSync, lstatSync } from 'node:fs'
 import { join } from 'node:path'
 import { warnOnce } from '../common/warnings.js'
+import { excludedBits } from './mode-restriction.js'
 
 const defaultDirMode = 0o755
 
@@ -21,8 +22,8 @@ export function ancestorModes(root: string, name: string): number[] {
 
 /**
  * Syncs directory permissions, so that a receiver's directories aren't readable by more users than the sender's. If the
- * user created the root, or a directory's mode can't be changed, a warning is printed instead. All calls are
- * synchronous, so that concurrent writes can't undo each other's restrictions.
+ * user created the root, or a directory's mode can't be changed, the files must be restricted instead. All calls
+ * are synchronous, so that concurrent writes can't undo each other's restrictions.
  */
 export class DirectoryModes {
   readonly #root: string
@@ -58,10 +59,13 @@ export class DirectoryModes {
    * Restricts the permissions of a file's ancestor directories to the sender's modes, `wanted`. `before` holds the
    * sender's modes for the previous version of the file. A permission is granted only if the sender has added it since
    * then.
+   *
+   * @returns the permission bits to clear from the file, because those users can reach it here but not on the sender
    */
-  apply(name: string, wanted: readonly number[], before: readonly number[] = []): void {
-    if (process.platform === 'win32') return
-    for (const [depth, path] of ancestorPaths(this.#root, name).entries()) {
+  apply(name: string, wanted: readonly number[], before: readonly number[] = []): number {
+    if (process.platform === 'win32') return 0
+    const paths = ancestorPaths(this.#root, name)
+    for (const [depth, path] of paths.entries()) {
       const stats = lstatSync(path)
       // Stop treating the mode as a local change. Otherwise, two peers that can't apply each other's mode would keep
       // republishing their own forever.
@@ -78,6 +82,7 @@ export class DirectoryModes {
       if (depth > 0 || this.#knownModes.get(path)?.by === 'made') this.#setMode(path, mode)
       else if (lifted === 0) warnTooPermissive(path, mode)
     }
+    return excludedBits(wanted.slice(0, paths.length)) & ~excludedBits(paths.map(readDirMode))
   }
 
   #setMode(path: string, mode: number): void {
@@ -92,8 +97,10 @@ export class DirectoryModes {
 }
 
 function warnTooPermissive(path: string, mode: number): void {
-  const cause = `${path} is more widely readable than the shared directory: run chmod ${mode.toString(8)} on it`
-  warnOnce(`open folder ${path}`, cause, 'ERR_DENIED')
+  const cause = `${path} is more widely readable than the sender's directory, so private files get a stricter mode`
+  const otherwise = "if other users need the files, open the sender's directory while it is syncing"
+  const remedy = `run chmod ${mode.toString(8)} on it or, ${otherwise}`
+  warnOnce(`open folder ${path}`, `${cause}: ${remedy}`, 'ERR_DENIED')
 }
 
 function ancestorPaths(root: string, name: string): string[] {

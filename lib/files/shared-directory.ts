@@ -19,6 +19,7 @@ import { TelepathineError } from '../common/errors.js'
 import { errorCodeOf } from '../common/thrown.js'
 import { DirectoryModes } from './directory-modes.js'
 import { type DirectoryIdentity, identifyParentDir, isSameDirectory } from './directory-identity.js'
+import { type ModeRestriction, toRestriction, unrestrictedMode } from './mode-restriction.js'
 import { fileNameError } from './name.js'
 import { tempPathIn, tempFilePattern, removeTempFile } from './temp-files.js'
 
@@ -55,6 +56,11 @@ export interface FileOnDisk {
 /** The permissions of a file on disk. */
 export type Permissions = Pick<FileOnDisk, 'executable' | 'mode'>
 
+/** The permissions that a file was given, which exclude the effect of its `restriction`. */
+export interface AppliedPermissions extends Permissions {
+  readonly restriction?: ModeRestriction
+}
+
 /**
  * A file's timestamps when it was last read. If they have since changed, the file has been modified and must not be
  * replaced or removed.
@@ -74,11 +80,13 @@ export interface WriteOptions {
   readonly mode?: number | undefined
   /** The modes for the file's ancestor directories. See {@link DirectoryModes.apply}. */
   readonly folders?: { readonly wanted: readonly number[] | undefined; readonly before: readonly number[] | undefined }
+  /** The existing file's restriction. It can be lifted only if `folders` has both the old and the new modes. */
+  readonly restriction?: ModeRestriction | undefined
   /**
-   * Called with the new file's actual mtime just before it replaces the old file. Resolve to false to keep the old
-   * file.
+   * Called with the new file's actual mtime and its restriction, just before it replaces the old file. Resolve to false
+   * to keep the old file.
    */
-  readonly mayReplace?: (time: number) => Promise<boolean>
+  readonly mayReplace?: (time: number, restriction: ModeRestriction | undefined) => Promise<boolean>
   /** The old file is replaced only if it is still in this state. */
   readonly expected?: ExpectedFileState
 }
@@ -164,13 +172,15 @@ export class SharedDirectory {
   }
 
   /** Applies the given permissions, and resolves to the file's actual permissions afterwards. */
-  async setPermissions(name: string, { executable, mode, folders }: WriteOptions): Promise<Permissions> {
+  async setPermissions(name: string, options: WriteOptions): Promise<AppliedPermissions> {
+    const { executable, mode, restriction } = options
     const path = this.#resolvePath(name)
-    if (folders?.wanted) this.modes.apply(name, folders.wanted, folders.before)
-    const before = (await lstat(path)).mode & 0o7777
-    const wanted = mode ?? (executable === undefined ? before : withExecutable(before, executable))
-    if (wanted !== before) await chmod(path, writableOnWindows(wanted))
-    return permissionsOnDisk((await lstat(path)).mode)
+    const withheld = this.#applyDirModes(name, options)
+    const actual = (await lstat(path)).mode & 0o7777
+    const before = unrestrictedMode(actual, restriction)
+    const intended = mode ?? (executable === undefined ? before : withExecutable(before, executable))
+    if ((intended & ~withheld) !== actual) await chmod(path, writableOnWindows(intended & ~withheld))
+    return appliedPermissions(intended, withheld, (await lstat(path)).mode)
   }
 
   /**
@@ -197,7 +207,7 @@ export class SharedDirectory {
     data: Uint8Array,
     time: number,
     options: WriteOptions = {},
-  ): Promise<Permissions | undefined> {
+  ): Promise<AppliedPermissions | undefined> {
     const oldBytes = this.#fileSizes.get(name) ?? 0
     const totalBytes = this.#totalBytes - oldBytes + data.length
     const { maxFileSize, maxTotalSize } = this.#limits
@@ -205,9 +215,9 @@ export class SharedDirectory {
     if (totalBytes > maxTotalSize) throw tooLargeError('the total of all files', totalBytes, maxTotalSize)
     // Reserve the space before writing, because other files may be written concurrently.
     this.#setSize(name, Math.max(oldBytes, data.length))
-    let permissions: Permissions | undefined
+    let permissions: AppliedPermissions | undefined
     try {
-      const write = (): Promise<Permissions | undefined> => this.#writeAtomically(name, data, time, options)
+      const write = (): Promise<AppliedPermissions | undefined> => this.#writeAtomically(name, data, time, options)
       permissions = await (this.#backups?.retryIfDiskFull(data.length, write) ?? write())
       return permissions
     } finally {
@@ -225,28 +235,30 @@ export class SharedDirectory {
     name: string,
     data: Uint8Array,
     time: number,
-    { executable = false, mode, folders, mayReplace, expected }: WriteOptions,
-  ): Promise<Permissions | undefined> {
+    options: WriteOptions,
+  ): Promise<AppliedPermissions | undefined> {
+    const { executable = false, mode, mayReplace, expected } = options
     const path = this.#resolvePath(name)
     await this.#makeParents(name)
-    if (folders?.wanted) this.modes.apply(name, folders.wanted, folders.before)
+    const withheld = this.#applyDirModes(name, options)
     const stats = await this.#lstatIfExists(path)
     if (stats?.isDirectory() && !(await removeEmptyTree(path))) throw pathBlockedError(name, 'a directory')
     if (stats && !stats.isFile() && !stats.isDirectory()) throw pathBlockedError(name, 'a link or a device')
     const partial = tempPathIn(dirname(path))
     const old = stats?.isFile() ? stats : undefined
-    const kept = old && mode === undefined ? withExecutable(old.mode & 0o777, executable) : undefined
-    let written: Stats
+    const oldMode = old && unrestrictedMode(old.mode & 0o777, options.restriction)
+    const kept = oldMode !== undefined && mode === undefined ? withExecutable(oldMode, executable) : undefined
+    let intended = kept ?? mode ?? defaultFileMode(executable)
+    if (kept === undefined && (intended & withheld) !== 0) intended = await modeAfterUmask(dirname(path), intended)
+    const allowed = writableOnWindows(intended & ~withheld)
+    let applied: AppliedPermissions
     try {
-      const file = await createDurableFile(
-        partial,
-        'wx',
-        writableOnWindows(kept ?? mode ?? defaultFileMode(executable)),
-      )
+      const file = await createDurableFile(partial, 'wx', allowed)
+      let written: Stats
       try {
         // chown requires privileges, and some file systems don't support chown or chmod.
         if (old) await file.chown(old.uid, old.gid).catch(() => undefined)
-        if (kept !== undefined) await file.chmod(writableOnWindows(kept)).catch(() => undefined)
+        if (kept !== undefined) await file.chmod(allowed).catch(() => undefined)
         await file.writeFile(data)
         await file.utimes(time / 1_000, time / 1_000)
         written = await file.stat()
@@ -254,7 +266,8 @@ export class SharedDirectory {
       } finally {
         await file.close()
       }
-      const isVetoed = mayReplace && !(await mayReplace(Math.round(written.mtimeMs)))
+      applied = appliedPermissions(intended, withheld, written.mode)
+      const isVetoed = mayReplace && !(await mayReplace(Math.round(written.mtimeMs), applied.restriction))
       if (!isVetoed) await this.#backUp(name, expected, data)
       if (isVetoed || hasChanged(path, expected)) {
         await unlink(partial)
@@ -265,7 +278,14 @@ export class SharedDirectory {
       await unlink(partial).catch(() => undefined)
       throw error
     }
-    return permissionsOnDisk(written.mode)
+    return applied
+  }
+
+  /** Applies the modes of a file's directories. Returns the permission bits that the file itself must not have. */
+  #applyDirModes(name: string, { folders, restriction }: WriteOptions): number {
+    const exposed = folders?.wanted ? this.modes.apply(name, folders.wanted, folders.before) : 0
+    const mayLift = folders?.wanted !== undefined && folders.before !== undefined
+    return mayLift || !restriction ? exposed : exposed | (restriction.intended & ~restriction.actual)
   }
 
   /**
@@ -461,7 +481,34 @@ export function toPublishedMode(mode: number): number {
   return (mode & 0o755) | 0o400
 }
 
-function permissionsOnDisk(bits: number): Permissions {
+/** Returns a file with the permissions that it would have without `restriction`, or undefined if that is void. */
+export function withoutRestriction(file: FileOnDisk, restriction: ModeRestriction): FileOnDisk | undefined {
+  if (file.mode !== toPublishedMode(restriction.actual)) return undefined
+  return { data: file.data, time: file.time, ...permissionsOnDisk(restriction.intended) }
+}
+
+function appliedPermissions(intended: number, withheld: number, actual: number): AppliedPermissions {
+  const restriction = toRestriction(intended, withheld, actual)
+  return restriction ? { ...permissionsOnDisk(intended), restriction } : permissionsOnDisk(actual)
+}
+
+/**
+ * Resolves to the mode that a new file gets in a directory. It creates an empty file, because `process.umask()` clears
+ * the umask while it reads it, which affects files that other threads are creating.
+ */
+async function modeAfterUmask(dir: string, mode: number): Promise<number> {
+  const path = tempPathIn(dir)
+  const file = await open(path, 'wx', mode)
+  try {
+    return (await file.stat()).mode & 0o777
+  } finally {
+    await file.close()
+    await unlink(path)
+  }
+}
+
+/** Returns the permissions of a file with this mode. */
+export function permissionsOnDisk(bits: number): Permissions {
   const executable = isExecutable(bits)
   const mode = toPublishedMode(bits)
   const isRestricted =

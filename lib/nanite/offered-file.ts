@@ -1,8 +1,10 @@
 import { createHash } from 'node:crypto'
-import type { Stats } from 'node:fs'
-import { open, type FileHandle } from 'node:fs/promises'
+import { open, realpath, type FileHandle } from 'node:fs/promises'
+import { dirname, join, relative, sep } from 'node:path'
 import { invalidArgument } from '../common/arguments.js'
 import { TelepathineError } from '../common/errors.js'
+import { ancestorModes } from '../files/directory-modes.js'
+import { excludedBits } from '../files/mode-restriction.js'
 
 /** The size of each read, in bytes. */
 const chunkBytes = 64 * 1024
@@ -13,12 +15,16 @@ const chunkBytes = 64 * 1024
  */
 export class OfferedFile {
   readonly bytes: number
+  /** The file's mode, without the permissions of users who can't enter its directories. */
   readonly mode: number
   readonly #handle: FileHandle
   readonly #checksum: string
 
-  /** @param checkSize throws if the file is too large */
-  static async open(path: string, checkSize: (bytes: number) => void): Promise<OfferedFile> {
+  /**
+   * @param root the agent's `file_root`
+   * @param checkSize throws if the file is too large
+   */
+  static async open(path: string, root: string | undefined, checkSize: (bytes: number) => void): Promise<OfferedFile> {
     const handle = await open(path)
     try {
       const stats = await handle.stat()
@@ -26,14 +32,15 @@ export class OfferedFile {
       checkSize(stats.size)
       const hash = createHash('sha256')
       for await (const chunk of readChunks(handle, stats.size)) hash.update(chunk)
-      return new OfferedFile(handle, stats, hash.digest('hex'))
+      const mode = stats.mode & ~excludedBits(await protectingModes(path, root))
+      return new OfferedFile(handle, stats.size, mode, hash.digest('hex'))
     } catch (error) {
       await handle.close()
       throw error
     }
   }
 
-  private constructor(handle: FileHandle, { size, mode }: Stats, checksum: string) {
+  private constructor(handle: FileHandle, size: number, mode: number, checksum: string) {
     this.#handle = handle
     this.bytes = size
     this.mode = mode
@@ -57,6 +64,15 @@ export class OfferedFile {
   close(): Promise<void> {
     return this.#handle.close()
   }
+}
+
+/** Resolves to the modes of the directories from `root` down to a file, or of its own directory if it is elsewhere. */
+async function protectingModes(path: string, root: string | undefined): Promise<number[]> {
+  // A file that has been replaced or removed since it was opened can still be sent.
+  const file = await realpath(path).catch(() => path)
+  const realRoot = root && (await realpath(root).catch(() => undefined))
+  const top = realRoot && file.startsWith(join(realRoot, sep)) ? realRoot : dirname(file)
+  return ancestorModes(top, relative(top, file).split(sep).join('/'))
 }
 
 async function* readChunks(handle: FileHandle, bytes: number): AsyncGenerator<Buffer> {

@@ -1,5 +1,5 @@
 import { writeFileSync } from 'node:fs'
-import { mkdtemp, readdir, readFile, rm, stat, symlink, writeFile } from 'node:fs/promises'
+import { chmod, mkdir, mkdtemp, readdir, readFile, rm, stat, symlink, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
@@ -202,6 +202,27 @@ t.test('a file with mode 600 is written with the same mode on the subscriber', {
   await subscribed(a, 'global', 1)
   await new Agent(a, { file_root: from }).broadcast_file('key')
   t.equal((await stat(join(to, 'key'))).mode & 0o777, 0o600)
+})
+
+t.test('a file in a private directory gets a private mode on the subscriber', { skip: isWindows }, async (t) => {
+  const [a, b] = (await peers(t, 2)) as [Telepathine, Telepathine]
+  const [from, elsewhere, to] = [await folder(t), await folder(t), await folder(t)]
+  await chmod(from, 0o755)
+  await mkdir(join(from, 'keys/old'), { recursive: true })
+  await chmod(join(from, 'keys'), 0o700)
+  new Agent(b, { file_root: to }).subscribe_to_files('global', true)
+  await subscribed(a, 'global', 1)
+  const agent = new Agent(a, { file_root: from })
+  for (const [destination, path] of Object.entries({
+    below: join(from, 'keys/old/key'),
+    outside: join(elsewhere, 'key'),
+    open: join(from, 'open'),
+  })) {
+    await writeFile(path, '')
+    await agent.broadcast_file(path, { destination })
+    const wanted = destination === 'open' ? (await stat(path)).mode & 0o644 : 0o600
+    t.equal((await stat(join(to, destination))).mode & 0o777, wanted, destination)
+  }
 })
 
 t.test('a meta value of null arrives as null', async (t) => {
