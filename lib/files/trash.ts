@@ -97,8 +97,8 @@ export class Trash implements BackupStore {
   }
 
   /**
-   * Saves a copy of a file, or emits a warning if it can't. Rejects only if the `saveElsewhere` fallback is used and the
-   * file can't be read.
+   * Saves a copy of a file, or emits a warning if it can't. Rejects only if the `saveElsewhere` fallback is used and
+   * the file can't be read.
    */
   async backUp(name: string, path: string): Promise<void> {
     try {
