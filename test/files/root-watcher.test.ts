@@ -1,7 +1,7 @@
 /** Tests recreating a synced directory on a file system that reuses inodes and doesn't record creation times. */
 import fs, { chmodSync, mkdirSync, rmSync, type Stats, utimesSync, watch, writeFileSync } from 'node:fs'
 import { syncBuiltinESMExports } from 'node:module'
-import { join } from 'node:path'
+import { join, resolve } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import { createSandbox } from 'sinon'
 import t, { type Test } from 'tap'
@@ -25,11 +25,12 @@ function has(folder: string, wanted: object): Promise<void> {
 async function synced(t: Test, birthOf: (stats: Stats) => number = () => 0) {
   const [folder, other] = [await emptyFolder(t), await emptyFolder(t)]
   const sandbox = createSandbox()
-  const { stat } = fs.promises
-  sandbox.stub(fs.promises, 'stat').callsFake(async (path) => {
-    const stats = await stat(path)
-    return path === `${folder}/` ? Object.assign(stats, { ino: 1, birthtimeMs: birthOf(stats) }) : stats
-  })
+  const { ino } = fs.statSync(folder)
+  const disguise = <S extends Stats | undefined>(path: unknown, stats: S): S =>
+    stats && resolve(String(path)) === folder ? Object.assign(stats, { ino, birthtimeMs: birthOf(stats) }) : stats
+  const real = { stat: fs.promises.stat, statSync: fs.statSync }
+  sandbox.stub(fs.promises, 'stat').callsFake(async (path) => disguise(path, await real.stat(path)))
+  sandbox.stub(fs, 'statSync').callsFake((path, options) => disguise(path, real.statSync(path, options) as Stats))
   syncBuiltinESMExports()
   t.teardown(() => (sandbox.restore(), syncBuiltinESMExports()))
   for (const [name, text] of Object.entries(files)) writeFileSync(join(other, name), text)
