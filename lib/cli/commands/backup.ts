@@ -4,6 +4,7 @@ import { pathToFileURL } from 'node:url'
 import type { Command } from 'commander'
 import { redactedError } from '../../common/arguments.js'
 import { checkPath } from '../../common/disk/paths.js'
+import { anyQueueName } from '../../queue/file-url.js'
 import { formatExamples } from '../common/peer-command.js'
 
 /** Adds the `backup` command, which copies an embedded queue, even while it is in use. */
@@ -21,8 +22,9 @@ export function backup(program: Command): void {
         const given = from.includes('://') ? `${from}; back up a server with its own tools, such as pg_dump` : dir
         throw redactedError('ERR_OPTION', `queue must be a queue directory, got ${given}`)
       }
-      const { openQueue } = await import('../../work/index.js')
-      const queue = await openQueue(`${pathToFileURL(dir).href}/`)
+      const { openPersistentQueue, parseQueueOptions } = await import('../../queue/queue.js')
+      const settings = { ...parseQueueOptions({}), name: anyQueueName }
+      const queue = await openPersistentQueue(`${pathToFileURL(dir).href}/`, settings)
       try {
         await queue.backup(to)
       } finally {

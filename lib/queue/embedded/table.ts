@@ -68,6 +68,10 @@ interface Schema {
   /** The earliest release that can read this format version. */
   release: [[], string]
 
+  // ../lmdb/queue-name.ts
+  /** The name of the queue that a directory belongs to. Stored directories may lack it. */
+  name: [[], string]
+
   // ../lmdb/transaction.ts
   /** Counts the test writes that processes have made to check the behavior of lmdb-js. */
   trials: [[], number]

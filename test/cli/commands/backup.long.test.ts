@@ -60,6 +60,13 @@ t.test('a backup of a busy queue contains every job that was enqueued before the
   t.strictSame(readdirSync(t.testdirName).toSorted(), ['one', 'queue', 'three', 'two'])
 })
 
+t.test('backs up a queue that has a name, and the copy keeps it', async (t) => {
+  const [folder, copy] = [join(t.testdir(), 'queue'), join(t.testdirName, 'copy')]
+  await (await openQueue(`file:${folder}`, { name: 'app' })).close()
+  t.match(await backup(t, folder, copy), { code: 0 })
+  await t.rejects(openQueue(`file:${copy}`), { code: 'ERR_OPTION', message: 'must be "app"' })
+})
+
 t.test('never overwrites files, and does not create a queue if the source is missing', async (t) => {
   const folder = t.testdir()
   const [queue, full] = [join(folder, 'queue'), join(folder, 'full')]
