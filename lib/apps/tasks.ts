@@ -8,8 +8,6 @@ export interface TaskOptions {
   readonly streams: boolean
   /** Aborts when the caller no longer needs the task. */
   readonly signal: AbortSignal
-  /** When the caller times out, as Unix time in milliseconds. Undefined if there is no timeout. */
-  readonly deadline?: number | undefined
   /** Sends one streamed response to the caller. Rejects if too many responses are unread. */
   readonly emit: (value: unknown) => Promise<void>
 }
@@ -105,11 +103,6 @@ export class RunningTasks {
     task.pendingEmit = (task.pendingEmit ?? Promise.resolve())
       .then(() => (task.isCancelled ? undefined : task.options.emit(value).then(onAccepted)))
       .catch((error: unknown) => this.#cancel(task, error))
-  }
-
-  /** Suspends a stream's idle timeout until its next response. */
-  suspendIdleTimeout(id: number): void {
-    this.#tasks.get(id)?.cancelIdle?.()
   }
 
   /** Completes a task. If one of a stream's responses couldn't be delivered, the task fails instead. */

@@ -290,7 +290,8 @@ t.test("doesn't roll out a version that fails on the first peer", async (t) => {
 /** Source of an app that waits until a file named after the task exists, then responds with its process ID. */
 const patient = `process.on('message', (name) => {
   console.log('begins ' + name)
-  const look = () => require('node:fs').existsSync(name) ? process.send(process.pid) : setTimeout(look, 5)
+  const reply = process.send.forTask()
+  const look = () => require('node:fs').existsSync(name) ? reply(process.pid) : setTimeout(look, 5)
   look()
 })`
 
@@ -299,6 +300,18 @@ const begins = ({ host }: Hosted, name: string): Promise<void> =>
   new Promise((resolve) => {
     host.on('output', (_, line) => line === `begins ${name}` && resolve())
   })
+
+t.test('a host warns once when tasks queue behind a listener that runs one at a time', async (t) => {
+  const a = await hosted(t)
+  const work = new Dispatcher(a.peer)
+  await writeFiles(a.folder, { 'apps/zoo/slow.js': `process.on('message', (n) => setTimeout(process.send, 20, n))` })
+  a.host.run('zoo/slow')
+  await work.waitFor('apps/zoo/slow')
+  const warnings = await captureWarnings(async () => {
+    t.strictSame(await Promise.all([1, 2, 3, 4].map((n) => work.request('apps/zoo/slow', n))), [1, 2, 3, 4])
+  })
+  t.match(warnings, { length: 1, 0: /zoo\/slow.*one task at a time.*forTask\(\)/ })
+})
 
 t.test('a host that is shutting down rejects new tasks and waits for running ones', async (t) => {
   const a = await hosted(t)

@@ -48,17 +48,18 @@ let thread
 process.on('message', ({ id, way, ms }) => {
   log('begin', id)
   if (way === 'throws') throw new Error('poison')
+  const reply = process.send.forTask()
   if (way === 'thread') {
-    replies.set(id, process.send.forTask())
+    replies.set(id, reply)
     thread ??= new Worker(code, { eval: true }).on('message', (done) => replies.get(done)({ id: done, tag }))
     return thread.postMessage({ id, ms })
   }
   let left = way === 'stream' ? ${chunkCount} : 1
   const timer = setInterval(() => {
-    process.send({ id, tag, left })
+    reply({ id, tag, left })
     if (--left > 0) return
     clearInterval(timer)
-    process.send.end()
+    reply.end()
   }, way === 'stream' ? ms / ${chunkCount} : ms)
 })`
 

@@ -1,6 +1,7 @@
 import { setLongTimeout } from '../../common/time/clock.js'
 import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
+import type { Report } from '../../common/warnings.js'
 import { getDispatcherInternals } from '../../work/dispatcher.js'
 import { currentHandler } from '../../work/server/handler.js'
 import { JobCall } from '../../work/jobs/job-call.js'
@@ -38,6 +39,7 @@ export interface SupervisorDeps extends RunnerOptions {
   /** Called when the app sends a message that isn't a response to any task. */
   onEvent(app: string, value: unknown): void
   onOutput(app: string, line: string): void
+  onWarning(warning: Report): void
   /** Called when this peer rejects the app's code. */
   onCodeRejected(app: string, error: Error): void
 }
@@ -374,6 +376,7 @@ export class AppSupervisor {
       onStateChange,
       onEvent: (value) => this.#deps.onEvent(this.app, value),
       onOutput: (line) => this.#deps.onOutput(this.app, line),
+      onWarning: (warning) => this.#deps.onWarning(warning),
     }
   }
 
@@ -410,8 +413,8 @@ export class AppSupervisor {
     const { concurrency, queue } = spec.config
     const { work } = this.#deps
     const handler: Handler = (input: unknown, call) => {
-      const { streams, signal, deadline } = call
-      const options = { streams, signal, deadline, emit: (value: unknown) => call.emit(value) }
+      const { streams, signal } = call
+      const options = { streams, signal, emit: (value: unknown) => call.emit(value) }
       // A listener doesn't have to respond to a push, so shutdown can't tell whether it has finished.
       const context = this.#activeRunner.usesListener ? currentHandler() : undefined
       if (context !== undefined) getDispatcherInternals(work).router.port.shutdown.unconfirmableWork.add(context)

@@ -5,6 +5,7 @@ const { createReadStream } = require('node:fs')
 const { pipeline } = require('node:stream/promises')
 
 process.on('message', async ({ text, file }) => {
+  const reply = process.send.forTask?.() ?? process.send.bind(process)
   const hash = createHash('sha256')
   let bytes = 0
   try {
@@ -15,8 +16,8 @@ process.on('message', async ({ text, file }) => {
         hash.update(chunk)
       }
     })
-    process.send({ bytes, sha256: hash.digest('hex') })
+    reply({ bytes, sha256: hash.digest('hex') })
   } catch (error) {
-    process.send({ error: error.message })
+    reply({ error: error.message })
   }
 })

@@ -258,7 +258,7 @@ t.test(
     let version = 0
     const deployFrom = async (receiver: Hosted): Promise<void> => {
       await until(() => hosts.every(({ peer }) => peer.livePeers().length === hosts.length))
-      const program = `process.on('message', (n) => setTimeout(() => process.send([n, ${version + 1}]), 20))`
+      const program = `process.on('message', (n) => setTimeout(process.send.forTask(), 20, [n, ${version + 1}]))`
       await settled(hosts, app, await order(t, receiver, ++version, program), isRunning)
     }
     await deployFrom(hosts[0]!)

@@ -33,12 +33,6 @@ const carriers = {
       thread ??= new (require('worker_threads').Worker)(${inThread}, { eval: true }).on('message', done)
       thread.postMessage(task)
     }`,
-  'a thread and use a timer per task': `let thread
-    const submit = (task) => {
-      thread ??= new (require('worker_threads').Worker)(${inThread}, { eval: true }).on('message', done)
-      setTimeout(() => {}, task.id === 'b' ? 60_000 : 0)
-      thread.postMessage(task)
-    }`,
   'a connection': `${reversing}
     const lines = (socket, line) => require('readline').createInterface(socket).on('line', line)
     const server = require('net').createServer((socket) => {
@@ -71,19 +65,23 @@ const carriers = {
     }`,
 }
 const plain = `const done = (id) => process.send(id); process.on('message', submit)`
+const announcing = `process.on('message', ({ id }) => console.log('received', id))`
 const named = `const replies = new Map()
   const done = (id) => replies.get(id)(id)
   process.on('message', (task) => { replies.set(task.id, process.send.forTask()); submit(task) })`
 
 for (const [name, carrier] of Object.entries(carriers)) {
-  // The app's process can't detect that tasks share an in-memory queue, so this test skips that case.
-  if (!name.includes('queue')) {
-    t.test(`tasks that share ${name} fail instead of receiving each other's responses`, async (t) => {
-      const { ask, printed } = await running(t, `${carrier}\n${plain}`)
-      t.match(await Promise.all(['a', 'b'].map((id) => ask({ id, size: 2 }))), [uncertain, uncertain])
-      t.equal(printed.filter((line) => uncertain.test(line)).length, 1)
-    })
-  }
+  t.test(`tasks that share ${name} fail instead of receiving each other's responses`, async (t) => {
+    const { ask, printed } = await running(t, `${carrier}\n${plain}\n${announcing}`)
+    const gone = new AbortController()
+    const first = ask({ id: 'a', size: 2 }, { signal: gone.signal })
+    await until(() => printed.includes('received a'))
+    // This task waits for a second one, which can't start until it is cancelled.
+    gone.abort()
+    await first
+    t.match(await ask({ id: 'b', size: 2 }), uncertain)
+    t.equal(printed.filter((line) => uncertain.test(line)).length, 1)
+  })
 
   t.test(`tasks that share ${name} get the right responses from an exported handler`, async (t) => {
     const { ask } = await running(
@@ -97,12 +95,18 @@ for (const [name, carrier] of Object.entries(carriers)) {
     t.strictSame(await Promise.all(['a', 'b', 'c'].map((id) => ask({ id, size: 3 }))), ['a', 'b', 'c'])
   })
 
-  t.test(`tasks that share ${name} get the right responses with concurrency 1 or forTask()`, async (t) => {
-    const serial = await running(t, `${carrier}\n${plain}`, { concurrency: 1 })
-    for (const id of ['a', 'b', 'c']) t.equal(await serial.ask({ id, size: 1 }), id)
+  t.test(`tasks that share ${name} get the right responses with forTask()`, async (t) => {
     const { ask, news } = await running(t, `${carrier}\n${named}`)
     t.strictSame(await Promise.all(['a', 'b', 'c'].map((id) => ask({ id, size: 3 }))), ['a', 'b', 'c'])
-    t.strictSame([...news, ...serial.news], [])
+    t.strictSame(news, [])
+  })
+
+  // Nothing shows which task a shared timer is working for.
+  if (name.includes('queue')) continue
+  t.test(`tasks that share ${name} get the right responses with concurrency 1`, async (t) => {
+    const { ask, news } = await running(t, `${carrier}\n${plain}`, { concurrency: 1 })
+    for (const id of ['a', 'b', 'c']) t.equal(await ask({ id, size: 1 }), id)
+    t.strictSame(news, [])
   })
 }
 
@@ -113,31 +117,14 @@ t.test('a task that opened a socket can respond with data that another task wrot
     const server = net.createServer((socket) => socket.pipe(socket))
     let socket
     const ways = {
-      subscribe: () => socket = net.connect(server.address().port, '127.0.0.1')
-        .on('data', (text) => process.send(String(text))),
+      subscribe: (reply = process.send.forTask()) => socket = net.connect(server.address().port, '127.0.0.1')
+        .on('data', (text) => reply(String(text))),
       publish: () => (socket.write('news'), setTimeout(() => process.send('published'), 50)),
     }
     server.listen(0, '127.0.0.1', () => process.on('message', (id) => ways[id]()))`,
   )
   t.strictSame(await Promise.all([ask('subscribe'), ask('publish')]), ['news', 'published'])
 })
-
-for (const [leftover, code, limitMs] of [
-  ['a short timer', 'setTimeout(() => {}, 100)', 600_000],
-  ['a timer that outlasts its deadline', `setTimeout(() => process.send('idle'), 20_000)`, 500],
-  ['a promise that never settles', 'new Promise(() => {})', 500],
-] as const) {
-  t.test(`with concurrency 1, a task gets its response even if the app leaves ${leftover}`, async (t) => {
-    const { ask } = await running(
-      t,
-      `const queue = []
-      setInterval(() => queue.length > 0 && process.send(queue.shift()), 1)
-      process.on('message', (id) => (${code}, queue.push(id)))`,
-      { concurrency: 1 },
-    )
-    for (const id of ['a', 'b', 'c']) t.equal(await ask(id, { deadline: Date.now() + limitMs }), id)
-  })
-}
 
 t.test("with concurrency 1, an unrelated message isn't mistaken for the response to a slow first task", async (t) => {
   const { ask, news } = await running(
@@ -150,14 +137,12 @@ t.test("with concurrency 1, an unrelated message isn't mistaken for the response
     })`,
     { concurrency: 1 },
   )
-  t.strictSame([await ask('a', { deadline: Date.now() + 600_000 }), news], ['a', ['status']])
+  t.strictSame([await ask('a'), news], ['a', ['status']])
 })
 
-t.test('an app that reads messages with for await needs concurrency 1, or its tasks fail with a hint', async (t) => {
+t.test('an app that reads messages with for await fails its tasks with a hint', async (t) => {
   const program = `import { on } from 'node:events'
     for await (const [id] of on(process, 'message')) process.send(await id)`
-  const serial = await running(t, program, { concurrency: 1 }, 'w.mjs')
-  for (const id of ['a', 'b']) t.equal(await serial.ask(id), id)
   const { ask } = await running(t, program, {}, 'w.mjs')
   t.match(await Promise.all([ask('a'), ask('b')]), [uncertain, uncertain])
 })
@@ -184,7 +169,7 @@ t.test("with concurrency 1, a thread's late response isn't delivered to the next
   t.equal(await ask({ id: 'c', ms: 100 }), 'c')
 })
 
-t.test('concurrent tasks get their own responses through timers, file I/O, HTTP requests and threads', async (t) => {
+t.test('tasks get their own responses through timers, file I/O, HTTP requests and threads', async (t) => {
   const { ask, news } = await running(
     t,
     `const { Worker } = require('worker_threads')
@@ -255,10 +240,11 @@ t.test('a task that leaves a timer or connection open gets its response while an
   t.strictSame(await Promise.all(ids.map((id) => ask(id))), ids)
 })
 
-t.test('streams are delivered in full even if another task never gets a response', async (t) => {
+t.test('an ignored task makes only one stream fail, and none if it calls end()', async (t) => {
   const { ask } = await running(
     t,
     `process.on('message', (id) => {
+      if (id === 'ended') return process.send.end()
       if (id === 'ignored') return
       let n = 0
       process.send(id)
@@ -268,9 +254,11 @@ t.test('streams are delivered in full even if another task never gets a response
       }, 25)
     })`,
   )
-  void ask('ignored')
+  await ask('ended')
   const whole = (id: string): string[] => [id, ...Array.from({ length: 30 }, (_, n) => id + n)]
   t.strictSame(await Promise.all(['a', 'b'].map((id) => ask(id, { streams: true }))), [whole('a'), whole('b')])
+  void ask('ignored')
+  t.match(await Promise.all(['c', 'd'].map((id) => ask(id, { streams: true }))), [uncertain, whole('d')])
 })
 
 for (const concurrency of [1, 32]) {

@@ -58,8 +58,9 @@ t.test('when a job crashes the app, only that job fails, and the others retry wi
     t,
     `
     process.on('message', async (n) => {
+      const reply = process.send.forTask()
       begin(n)
-      if (n !== 'bad') return when(() => existsSync('finish'), () => process.send(n))
+      if (n !== 'bad') return when(() => existsSync('finish'), () => reply(n))
       // all are at work by then
       await new Promise((done) => when(() => existsSync('begun/10-1'), done))
       throw new Error('bad row')
@@ -81,9 +82,10 @@ t.test("if a crash can't be traced to a job, the interrupted jobs run in isolati
     t,
     `
     process.on('message', (n) => {
+      const reply = process.send.forTask()
       const time = begin(n)
       if (n === 'bad') when(() => existsSync('begun/10-1'), () => process.kill(process.pid, 'SIGKILL'))
-      else if (time > 1) process.send(n)
+      else if (time > 1) reply(n)
     })`,
   )
   const tokens = await Promise.all(good.slice(0, 5).map((n) => work.enqueue(jobs, n, { attempts: 1 })))
@@ -104,8 +106,9 @@ t.test('requeues a job without using an attempt when its host stops', async (t) 
     t,
     `
     process.on('message', (n) => {
+      const reply = process.send.forTask()
       begin(n)
-      when(() => existsSync('finish'), () => process.send(n))
+      when(() => existsSync('finish'), () => reply(n))
     })`,
   )
   const token = await work.enqueue(jobs, 'long', { attempts: 1 })
@@ -126,8 +129,9 @@ t.test("after a crash, retries jobs in the app's main process if the app can't r
     t,
     `
     require('node:net').createServer().listen('only-one', () => process.on('message', (n) => {
+      const reply = process.send.forTask()
       const time = begin(n)
-      if (time > 1) process.send(n)
+      if (time > 1) reply(n)
       else when(() => existsSync('begun/a-1') && existsSync('begun/b-1'), () => process.exit(3))
     }))
     process.on('exit', () => require('node:fs').rmSync('only-one', { force: true }))`,
@@ -144,7 +148,8 @@ t.test("a job is retried without using an attempt if another task makes the app'
     t,
     `
     process.on('message', (n) => {
-      if (begin(n) > 1) return process.send(n)
+      const reply = process.send.forTask()
+      if (begin(n) > 1) return reply(n)
       if (n === 'bad') Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0)
     })`,
   )

@@ -30,6 +30,7 @@ async function zoo(t: Test, worker: string, config: object = {}, variables: stri
     onStateChange: (state, why) => void states.push([state, why]),
     onEvent: (value) => void news.push(value),
     onOutput: (line) => void printed.push(line),
+    onWarning: () => undefined,
   })
   t.teardown(() => runner.stop())
   return { runner, states, news, printed }
@@ -212,18 +213,15 @@ t.test('an app receives only allowed environment variables', async (t) => {
   t.equal(env['PATH'], process.env['PATH'])
 })
 
-t.test('an app that loses its async context responds correctly with concurrency 1', async (t) => {
-  const { runner, news } = await zoo(t, 'lost', { concurrency: 1 })
-  await runner.start()
-  t.strictSame(await runner.run('a', task()), { task: 'a' })
-  t.strictSame(await runner.run('b', task()), { task: 'b' })
-  const several = await zoo(t, 'lost')
-  await several.runner.start()
-  void several.runner.run('a', task()).catch(() => undefined)
-  await until(() => several.news.length > 0)
-  t.strictSame(several.news, [{ task: 'a' }], 'otherwise, its messages are broadcast')
-  t.strictSame(news, [], 'a response is not broadcast')
-})
+for (const concurrency of [1, 32]) {
+  t.test(`with concurrency ${concurrency}, a task fails if the app responds outside its async context`, async (t) => {
+    const { runner, news } = await zoo(t, 'lost', { concurrency })
+    await runner.start()
+    await t.rejects(runner.run('a', task()), { code: 'ERR_VALUE', message: /forTask\(\)/ })
+    await until(() => news.length > 0)
+    t.strictSame(news, [{ task: 'a' }])
+  })
+}
 
 t.test('a process forked by an app exchanges messages only with the app', async (t) => {
   const { runner } = await zoo(t, 'forks', { concurrency: 1 })
@@ -253,8 +251,8 @@ long('restarts an app that hangs on a cancelled task, without reporting a crash'
   )
 })
 
-t.test('with concurrency 1, drops a late response to a cancelled task', async (t) => {
-  const { runner, news, printed } = await zoo(t, 'slow', { concurrency: 1 })
+t.test('drops a late response to a cancelled task', async (t) => {
+  const { runner, news, printed } = await zoo(t, 'slow')
   await runner.start()
   for (const ms of [50, 600_000]) {
     const gone = new AbortController()

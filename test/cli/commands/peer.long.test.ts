@@ -98,7 +98,8 @@ t.test('on SIGTERM, a peer finishes the tasks that it is running or forwarding',
   await writeFiles(data, {
     'apps/zoo/slow.js': `process.on('message', (name) => {
     console.log('begins ' + name)
-    const look = () => require('node:fs').existsSync(name) ? process.send(name) : setTimeout(look, 5)
+    const reply = process.send.forTask()
+    const look = () => require('node:fs').existsSync(name) ? reply(name) : setTimeout(look, 5)
     look()
   })`,
   })

@@ -1,0 +1,194 @@
+/** Tests that the tasks of a `message` listener take turns, and that none receives another's response. */
+import t, { type Test } from 'tap'
+import { until } from '../fixtures/until.js'
+import { running } from './fixtures/runners.js'
+
+t.jobs = 4
+
+const uncertain = /zoo\/w sent a message that cannot be matched to a task: .*forTask\(\)/
+
+/** Runs a listener with this body, after `prelude`. It prints the ID of each task that it receives. */
+async function listening(t: Test, prelude: string, body: string, config = {}) {
+  const program = `const sleep = require('timers/promises').setTimeout, send = process.send, waiting = []
+    const flush = () => waiting.splice(0).forEach((id) => send(id))
+    ${prelude}
+    process.on('message', async (id) => { console.log(id); ${body} })`
+  const app = await running(t, program, config)
+  /** Starts a task, and cancels it once the listener has received it. */
+  const abandon = async (id: string, streams = false): Promise<void> => {
+    const gone = new AbortController()
+    const result = app.ask(id, { streams, signal: gone.signal })
+    await until(() => app.printed.includes(id))
+    gone.abort()
+    await result
+  }
+  return {
+    ...app,
+    abandon,
+    askAll: (ids: string[], streams = false) => Promise.all(ids.map((id) => app.ask(id, { streams }))),
+  }
+}
+
+const debounce = (ms: string) => `waiting.push(id); clearTimeout(globalThis.timer); timer = setTimeout(flush, ${ms})`
+
+for (const [name, prelude, body] of [
+  ['a debounce timer', '', debounce('50')],
+  [
+    'a rate limiter',
+    `const limited = (run) => new Promise((resolve) => {
+      if (waiting.push(() => resolve(run())) === 1) setTimeout(() => waiting.splice(0).forEach((go) => go()), 50)
+    })`,
+    `await limited(async () => send(await sleep(id === 'a' ? 50 : 0, id)))`,
+  ],
+  [
+    'a callback pool',
+    `let active = 0
+    const next = () => {
+      if (active === 2 || waiting.length === 0) return
+      const id = waiting.shift()
+      active++
+      setTimeout(() => (active--, next(), send(id)), id === 'a' ? 90 : 20)
+    }`,
+    'waiting.push(id), next()',
+  ],
+] as const) {
+  t.test(`tasks that share ${name} take turns, with one warning`, async (t) => {
+    const { askAll, warnings } = await listening(t, prelude, body)
+    t.strictSame(await askAll(['a', 'b', 'c', 'd']), ['a', 'b', 'c', 'd'])
+    t.strictSame(warnings, ['ERR_OVERLOAD'])
+  })
+}
+
+for (const [name, body] of [
+  ['responds synchronously', 'send(id)'],
+  ['calls forTask()', `if (waiting.push([id, send.forTask()]) === 3) for (const [id, reply] of waiting) reply(id)`],
+] as const) {
+  t.test(`a listener that ${name} causes no warning`, async (t) => {
+    const { askAll, warnings } = await listening(t, '', body)
+    t.strictSame([await askAll(['a', 'b', 'c']), warnings], [['a', 'b', 'c'], []])
+  })
+}
+
+for (const [name, flushing] of [
+  ['synchronously', 'flush()'],
+  ['one after another', 'for (const each of waiting) send(await sleep(10, each))'],
+  ['from separate timers', 'waiting.forEach((each, n) => setTimeout(send, 20 * n, each))'],
+  ['with end()', 'waiting.forEach((each) => send.end(each))'],
+  ['with send() and end()', 'waiting.forEach((each) => (send(each), send.end()))'],
+] as const) {
+  for (const streams of [false, true]) {
+    t.test(`a ${streams ? 'stream' : 'call'} fails if it sends a batch of responses ${name}`, async (t) => {
+      const { ask, runner } = await listening(t, '', `if (waiting.push(id) === 2) ${flushing}`)
+      void ask('a', { streams })
+      const chunks: unknown[] = []
+      const options = {
+        streams,
+        signal: new AbortController().signal,
+        emit: async (chunk: unknown) => void chunks.push(chunk),
+      }
+      await t.rejects(runner.run('b', options), { code: 'ERR_VALUE', message: uncertain })
+      t.strictSame(chunks, [])
+    })
+  }
+}
+
+t.test("a cancelled task's late response doesn't reach the next task through a shared timer", async (t) => {
+  const soon = await listening(
+    t,
+    '',
+    `if (id === 'a') await require('events').once(send.signal, 'abort'); ${debounce('20')}`,
+  )
+  await soon.abandon('a')
+  t.equal(await soon.ask('b'), 'b')
+  const never = await listening(t, '', debounce(`id === 'a' ? 600_000 : 0`))
+  await never.abandon('a')
+  t.match(await never.ask('b'), uncertain)
+})
+
+t.test("a cancelled stream's messages don't reach a stream that restarts its timer", async (t) => {
+  const { ask, abandon } = await listening(
+    t,
+    'let timer',
+    `waiting.push(id); send(id); clearInterval(timer); timer = setInterval(() => waiting.forEach((id) => send(id)), 5)`,
+  )
+  await abandon('a', true)
+  t.match(await ask('b', { streams: true }), uncertain)
+})
+
+t.test("an event listener that one task added doesn't respond to a task that emits the event", async (t) => {
+  const { ask, news } = await listening(
+    t,
+    `const bus = new (require('events'))()`,
+    `if (id === 'a') bus.on('change', () => send('for a')); else bus.emit('change'); send(id)`,
+  )
+  t.strictSame([await ask('a'), await ask('b')], ['a', 'b'])
+  await until(() => news.includes('for a'))
+})
+
+t.test("a call fails if it runs an open stream's callback", async (t) => {
+  const { ask } = await listening(t, '', `flush(); waiting.push(id); send(id)`, { idleMS: 0 })
+  void ask('a', { streams: true })
+  t.match(await ask('b'), uncertain)
+})
+
+t.test("with concurrency 1, a thread's result isn't delivered to the task after its progress message", async (t) => {
+  const code = `const port = require('worker_threads').parentPort
+    let previous
+    port.on('message', (id) => {
+      if (previous) port.postMessage('result of ' + previous)
+      port.postMessage('progress of ' + (previous = id))
+    })`
+  const thread = `const thread = new (require('worker_threads').Worker)(${JSON.stringify(code)}, { eval: true })
+    thread.on('message', (text) => send(text))`
+  const { ask, askAll } = await listening(t, thread, 'thread.postMessage(id)', { concurrency: 1 })
+  t.match(await askAll(['a', 'b', 'c']), ['progress of a', uncertain, uncertain])
+  t.match(
+    await Promise.all([ask('d', { streams: true }), ask('e')]),
+    [uncertain, uncertain],
+    'nor after a failed stream',
+  )
+})
+
+t.test('a task fails if it uses process.send() after forTask()', async (t) => {
+  const { ask } = await listening(t, '', 'send.forTask(); send(await sleep(1, id))')
+  t.match(await ask('a'), uncertain)
+})
+
+t.test("forTask() doesn't return an earlier task's reply function to code that a later task queued", async (t) => {
+  const { ask } = await listening(
+    t,
+    '',
+    `if (id === 'b') return waiting.push(() => send.forTask()(id))
+    send.forTask()
+    setInterval(() => waiting.shift()?.(), 1)`,
+  )
+  const first = ask('a')
+  void ask('b')
+  t.match(await first, uncertain)
+})
+
+for (const [name, work] of Object.entries({
+  fetch: 'await (await fetch(url)).text()',
+  'http.get': `require('http').get(url, (response) => response.resume())`,
+  execFile: `require('child_process').execFile(process.execPath, ['-v'], () => {})`,
+  zlib: `require('zlib').gzip(id, () => {})`,
+  crypto: `require('crypto').randomBytes(8), require('crypto').pbkdf2(id, id, 1, 8, 'sha1', () => {})`,
+  'file I/O': `await require('fs/promises').readFile(__filename), require('fs').createReadStream(__filename).resume()`,
+  'a DNS lookup': `require('dns').lookup('127.0.0.1', () => {})`,
+  'an unused promise': 'new Promise(() => {})',
+  "an unref'd timer": 'setTimeout(() => {}, 600_000).unref()',
+})) {
+  t.test(`a task that sends nothing after ${name} doesn't block the next`, async (t) => {
+    const { ask } = await listening(
+      t,
+      `const server = require('http').createServer((_, response) => response.end('text')).listen(0, '127.0.0.1')
+      server.keepAliveTimeout = 600_000`,
+      `const url = 'http://127.0.0.1:' + server.address().port
+      if (id === 'silent') { ${work} } else send(id)`,
+    )
+    for (const id of ['a', 'b']) {
+      void ask('silent')
+      t.equal(await ask(id), id)
+    }
+  })
+}
