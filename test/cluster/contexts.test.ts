@@ -285,6 +285,17 @@ t.test('netcluster listeners do not inherit the async context of the connecting 
   await seen.check(t)
 })
 
+t.test("a netcluster agent's listener does not inherit a store that an earlier listener entered", async (t) => {
+  const seen = new Sightings()
+  const server = await serve(t, { A: {} })
+  const [sender, receiver] = [await on(t, server, 'A'), await on(t, server, 'A')]
+  for (const event of ['one', 'two']) {
+    for (const order of ['first', 'second']) receiver.agent.on(event, seen.entering(`${order} listener for ${event}`))
+  }
+  for (const event of ['one', 'two']) sender.agent.emit(event)
+  await seen.check(t)
+})
+
 t.test('Socket.IO listeners and acknowledgments do not inherit the async context of a request', async (t) => {
   const seen = new Sightings()
   const [a, b] = (await tenant.run('starter', () => cluster(t, 2))) as [Member, Member]
@@ -306,5 +317,15 @@ t.test('AppHost listeners do not inherit the async context of the request that s
   await writeFiles(folder, { 'apps/zoo/loud.js': `console.log('here'); process.on('message', () => undefined)` })
   host.on('state', seen.of('state')).on('output', seen.of('output'))
   tenant.run('operator', () => host.run('zoo/loud'))
+  await seen.check(t)
+})
+
+t.test('an AppHost listener does not inherit a store that an earlier listener entered', async (t) => {
+  const seen = new Sightings()
+  const { host, folder } = await hosted(t)
+  await writeFiles(folder, { 'apps/zoo/loud.js': `console.log('one\\ntwo'); process.on('message', () => undefined)` })
+  for (const order of ['first', 'second'])
+    host.on('state', seen.entering(`${order} state`)).on('output', seen.entering(`${order} output`))
+  host.run('zoo/loud')
   await seen.check(t)
 })
