@@ -140,9 +140,11 @@ t.test("with concurrency 1, an unrelated message isn't mistaken for the response
   t.strictSame([await ask('a'), news], ['a', ['status']])
 })
 
-t.test('an app that reads messages with for await fails its tasks with a hint', async (t) => {
+t.test('an app that reads messages with for await needs concurrency 1, or its tasks fail with a hint', async (t) => {
   const program = `import { on } from 'node:events'
     for await (const [id] of on(process, 'message')) process.send(await id)`
+  const serial = await running(t, program, { concurrency: 1 }, 'w.mjs')
+  for (const id of ['a', 'b']) t.equal(await serial.ask(id), id)
   const { ask } = await running(t, program, {}, 'w.mjs')
   t.match(await Promise.all([ask('a'), ask('b')]), [uncertain, uncertain])
 })
