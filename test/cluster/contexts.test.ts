@@ -292,6 +292,8 @@ t.test("a netcluster agent's listener does not inherit a store that an earlier l
   for (const event of ['one', 'two']) {
     for (const order of ['first', 'second']) receiver.agent.on(event, seen.entering(`${order} listener for ${event}`))
   }
+  for (const order of ['first', 'second']) receiver.agent.events.on('error', seen.entering(`${order} error listener`))
+  receiver.agent.on('two', () => Promise.reject(new Error('failed')))
   for (const event of ['one', 'two']) sender.agent.emit(event)
   await seen.check(t)
 })

@@ -1,3 +1,4 @@
+import { outsideRequest } from '../../common/async/context.js'
 import { checkFunction } from '../../common/options.js'
 import { dropOldest } from '../../common/pure/bounded.js'
 import type { NCPacket } from '../packet.js'
@@ -49,7 +50,7 @@ export class PatternListeners {
         this.#removeEntry(entry)
       }
       try {
-        const result = entry.listener(packet)
+        const result = outsideRequest(() => entry.listener(packet))
         if (result instanceof Promise) result.catch(onError)
       } catch (error) {
         onError(error)
