@@ -119,8 +119,7 @@ export class KeyQueue {
         this.#failBatch(error)
         // Also reject the operations on the store's other keys that are waiting for the semaphore. During an outage,
         // they would otherwise time out one group after another.
-        if (errorCodeOf(error) === 'ERR_QUEUE' && !getFailureInfo(error).isTransient)
-          limit.rejectWaiting(markUnsent(error))
+        if (isOutage(error)) limit.rejectWaiting(markUnsent(error))
       }
       limit.release(bytes)
     }
@@ -269,6 +268,11 @@ export class KeyQueue {
       else resolve(outcome.result)
     })
   }
+}
+
+/** Whether an operation failed in a way that the operations waiting for it would fail too. */
+export function isOutage(error: unknown): boolean {
+  return errorCodeOf(error) === 'ERR_QUEUE' && !getFailureInfo(error).isTransient
 }
 
 function isSameValue(one: ItemValue | undefined, other: ItemValue | undefined): boolean {

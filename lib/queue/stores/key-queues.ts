@@ -3,7 +3,8 @@ import { settledWithin } from '../../common/async/wait.js'
 import type { Clock } from '../../common/time/clock.js'
 import { requireCapability } from '../capabilities.js'
 import type { Capabilities } from '../engine.js'
-import { KeyQueue, type Operation, type StoreDeps } from './key-queue.js'
+import { markUnsent } from '../failures.js'
+import { isOutage, KeyQueue, type Operation, type StoreDeps } from './key-queue.js'
 import { Semaphore } from '../../common/async/semaphore.js'
 
 /**
@@ -19,13 +20,28 @@ interface ActiveStore extends StoreDeps {
   readonly queues: Map<string, KeyQueue>
 }
 
-/** Tracks this process's in-flight operations on a queue's stores. */
+/** A `clear` call that hasn't finished. */
+interface PendingClear {
+  readonly store: string
+  readonly prefix: string
+  readonly finished: Promise<void>
+  /** The later operations on matching keys, in call order. */
+  readonly blocked: BlockedOperation[]
+}
+
+interface BlockedOperation {
+  readonly start: () => void
+  readonly reject: (error: unknown) => void
+}
+
+/** Orders and tracks this process's in-flight operations on a queue's stores. */
 export class KeyQueues {
   readonly engine: Capabilities
   readonly clock: Clock
   /** The stores that have in-flight operations. Bounded by the number of concurrent calls. */
   readonly #activeStores = new Map<string, ActiveStore>()
-  readonly #bulkOperations = new Set<Promise<void>>()
+  /** The unfinished `clear` calls, oldest first. Bounded by the number of concurrent calls. */
+  readonly #clears = new Set<PendingClear>()
 
   constructor(engine: Capabilities, clock: Clock) {
     this.engine = engine
@@ -33,11 +49,78 @@ export class KeyQueues {
   }
 
   get isIdle(): boolean {
-    return this.#activeStores.size + this.#bulkOperations.size === 0
+    return this.#activeStores.size + this.#clears.size === 0
   }
 
-  /** Runs an operation after all earlier operations on the same key. */
+  /** Runs an operation after all earlier operations on the same key, including any `clear` that matches the key. */
   add(store: string, key: string, operation: Operation): Promise<unknown> {
+    // Overlapping clears run in order, so it is enough to wait for the last one.
+    let last: PendingClear | undefined
+    for (const clear of this.#clears) if (clear.store === store && key.startsWith(clear.prefix)) last = clear
+    if (last === undefined) return this.#enqueue(store, key, operation)
+    const { blocked } = last
+    return new Promise((resolve, reject) => {
+      blocked.push({ start: () => resolve(this.#enqueue(store, key, operation)), reject })
+    })
+  }
+
+  /**
+   * Runs `deleteKeys` after all earlier operations on the keys that start with `prefix`, and before all later ones.
+   * If it fails because of an outage, the operations that wait for it are rejected too. They would otherwise time out
+   * one group after another.
+   */
+  clear(store: string, prefix: string, deleteKeys: () => Promise<void>): Promise<void> {
+    const run = async (): Promise<void> => {
+      try {
+        await this.waitForPending(store, prefix)
+        await deleteKeys()
+      } catch (error) {
+        if (isOutage(error)) for (const { reject } of clear.blocked.splice(0)) reject(markUnsent(error))
+        throw error
+      } finally {
+        // Do both in one tick, so that a new operation can't overtake the blocked ones.
+        this.#clears.delete(clear)
+        for (const { start } of clear.blocked) start()
+      }
+    }
+    const clear: PendingClear = { store, prefix, blocked: [], finished: run() }
+    this.#clears.add(clear)
+    return clear.finished
+  }
+
+  /**
+   * Resolves when all currently pending operations on the keys that start with `prefix` have finished. Rejects if one
+   * of them is a `clear` that fails because of an outage.
+   */
+  async waitForPending(store: string, prefix: string): Promise<void> {
+    const clears = [...this.#clears].filter(
+      (clear) => clear.store === store && (clear.prefix.startsWith(prefix) || prefix.startsWith(clear.prefix)),
+    )
+    for (const { finished } of clears) {
+      await finished.catch((error: unknown) => {
+        if (isOutage(error)) throw markUnsent(error)
+      })
+    }
+    await this.#waitForKeys(store, prefix)
+  }
+
+  /** Resolves when the currently pending operations have finished, or after five seconds. */
+  async drain(): Promise<void> {
+    const ends = [
+      ...Array.from(this.#activeStores.keys(), (store) => this.#waitForKeys(store, '')),
+      ...Array.from(this.#clears, ({ store, prefix, finished }) =>
+        finished.finally(() => this.#waitForKeys(store, prefix)),
+      ),
+    ]
+    await settledWithin(createRefTimers(this.clock), shutdownTimeoutMs, ends)
+  }
+
+  async #waitForKeys(store: string, prefix: string): Promise<void> {
+    const queues = [...(this.#activeStores.get(store)?.queues ?? [])]
+    await Promise.allSettled(queues.flatMap(([key, queue]) => (key.startsWith(prefix) ? [queue.lastOperation] : [])))
+  }
+
+  #enqueue(store: string, key: string, operation: Operation): Promise<unknown> {
     const active = this.#activeStores.get(store) ?? this.#activateStore(store)
     const { queues } = active
     let queue = queues.get(key)
@@ -49,29 +132,6 @@ export class KeyQueues {
       queues.set(key, queue)
     }
     return queue.add(operation)
-  }
-
-  /** Runs an operation that affects many keys, and makes {@link KeyQueues.drain} wait for it. */
-  trackBulkOperation(run: () => Promise<void>): Promise<void> {
-    const running = run()
-    this.#bulkOperations.add(running)
-    return running.finally(() => this.#bulkOperations.delete(running))
-  }
-
-  /** Resolves when all currently pending operations on a store's keys have finished. */
-  async waitForPending(store: string): Promise<void> {
-    await Promise.allSettled(
-      Array.from(this.#activeStores.get(store)?.queues.values() ?? [], ({ lastOperation }) => lastOperation),
-    )
-  }
-
-  /** Resolves when the currently pending operations have finished, or after five seconds. */
-  async drain(): Promise<void> {
-    const ends = [
-      ...this.#bulkOperations,
-      ...Array.from(this.#activeStores.keys(), (store) => this.waitForPending(store)),
-    ]
-    await settledWithin(createRefTimers(this.clock), shutdownTimeoutMs, ends)
   }
 
   #activateStore(store: string): ActiveStore {

@@ -4,6 +4,7 @@ import { decodeValue, encodeValue, toOwnedBytes } from '../../common/codec/value
 import { TelepathineError } from '../../common/errors.js'
 import { limitArguments } from '../../common/extra-arguments.js'
 import { checkFunction } from '../../common/options.js'
+import type { Clock } from '../../common/time/clock.js'
 import { checkTimestamp } from '../../common/time/times.js'
 import { requireCapability } from '../capabilities.js'
 import type { EngineStores, Item, ItemValue } from '../engine.js'
@@ -33,6 +34,12 @@ export const cachedItemSymbol = Symbol('seen item')
 export class Store<V = unknown> {
   /** The name that the store was opened with. */
   readonly name: string
+  /**
+   * The clock that expiration times refer to, which is virtual in a simulation.
+   *
+   * @internal
+   */
+  readonly clock: Clock
   readonly #keyQueues: KeyQueues
   readonly #engine: EngineStores
 
@@ -40,6 +47,7 @@ export class Store<V = unknown> {
   constructor(name: string, keyQueues: KeyQueues) {
     checkString('store name', name, 1, maxNameBytes)
     this.name = name
+    this.clock = keyQueues.clock
     this.#keyQueues = keyQueues
     this.#engine = requireCapability(keyQueues.engine, 'stores', 'queue.store()')
   }
@@ -124,7 +132,7 @@ export class Store<V = unknown> {
   async *keys(prefix = ''): AsyncGenerator<string, void, undefined> {
     prefix ??= ''
     checkString('prefix', prefix, 0, maxKeyBytes)
-    await this.#keyQueues.waitForPending(this.name)
+    await this.#keyQueues.waitForPending(this.name, prefix)
     for (let from: string | undefined = prefix; from !== undefined;) {
       const page: Awaited<ReturnType<EngineStores['keys']>> = await this.#engine.keys({
         store: this.name,
@@ -137,13 +145,12 @@ export class Store<V = unknown> {
   }
 
   /**
-   * Deletes all keys, or only those that start with `prefix`. They are deleted in batches, so await the result before
-   * you use those keys again.
+   * Deletes all keys, or only those that start with `prefix`. This process's later operations on those keys wait until
+   * it has finished. The keys are deleted in batches, so another process's concurrent write may or may not be deleted.
    */
   async clear(prefix = ''): Promise<void> {
     checkString('prefix', prefix, 0, maxKeyBytes)
-    await this.#keyQueues.trackBulkOperation(async () => {
-      await this.#keyQueues.waitForPending(this.name)
+    await this.#keyQueues.clear(this.name, prefix, async () => {
       const clearPage = (from: string) => this.#engine.clear({ store: this.name, prefix, from })
       for (let from = await clearPage(prefix); from !== undefined;)
         from = await clearPage(from).catch(rethrowAsMaybeExecuted)
@@ -157,7 +164,7 @@ export class Store<V = unknown> {
 
   #checkExpiry(expiresAt: unknown): number | undefined {
     if (expiresAt === undefined || expiresAt === null) return undefined
-    const moment = Math.floor(checkTimestamp('expiresAt', expiresAt, this.#keyQueues.clock.wall(), 'ERR_VALUE'))
+    const moment = Math.floor(checkTimestamp('expiresAt', expiresAt, this.clock.wall(), 'ERR_VALUE'))
     return moment < Number.MAX_SAFE_INTEGER ? moment : Infinity
   }
 
@@ -165,7 +172,7 @@ export class Store<V = unknown> {
   #encode(value: unknown, expiresAt: number): ItemValue | undefined {
     if (value === undefined) return undefined
     const bytes = toOwnedBytes(encodeValue(value, maxValueBytes))
-    return expiresAt > this.#keyQueues.clock.wall() ? { bytes, expiresAt } : undefined
+    return expiresAt > this.clock.wall() ? { bytes, expiresAt } : undefined
   }
 
   #decode(value: ItemValue | undefined): V | undefined {

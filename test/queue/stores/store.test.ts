@@ -1,4 +1,7 @@
+import { setImmediate } from 'node:timers/promises'
 import t from 'tap'
+import { deferred } from '../../../lib/common/async/wait.js'
+import { TelepathineError } from '../../../lib/common/errors.js'
 import type { Engine, EngineStores } from '../../../lib/queue/engine.js'
 import { Queue } from '../../../lib/queue/queue.js'
 import { openQueue } from '../../../lib/work/index.js'
@@ -115,6 +118,58 @@ t.test('limits in-flight writes by count and size, and rejects queued writes dur
   queue.setFaults({ isAway: true })
   const results = await Promise.allSettled(times(2_500, (at) => store.set(`${at}`, 2)))
   t.same([results.every(({ status }) => status === 'rejected'), calls], [true, 3_509])
+})
+
+t.test('clear() runs in call order with the operations on its keys, through any handle', async (t) => {
+  await using queue = await openQueue('memory:')
+  const slow = withStores(queue, (own) => ({ clear: (range) => setImmediate().then(() => own.clear(range)) }))
+  const [one, other] = [slow.store<number>('s'), slow.store<number>('s')]
+  for (const [first, second] of [
+    ['', 'a'],
+    ['a', ''],
+    ['a', 'a'],
+    ['a:', 'a:1'],
+  ]) {
+    const [, , before, added, , after, , last] = await Promise.all([
+      one.set('a:1', 5),
+      one.clear(first),
+      other.get('a:1'),
+      other.update('a:1', add),
+      other.clear(second),
+      one.update('a:1', add),
+      one.set('a:2', 7),
+      other.update('a:1', add),
+    ])
+    t.strictSame([before, added, after, last], [undefined, 1, 1, 2])
+    t.strictSame([await one.get('a:1'), await one.get('a:2')], [2, 7])
+  }
+})
+
+t.test('clear() delays only its own keys, and keys() waits for the delayed writes', async (t) => {
+  await using queue = await openQueue('memory:')
+  const { promise, resolve } = deferred()
+  const slow = withStores(queue, (own) => ({ clear: (range) => promise.then(() => own.clear(range)) }))
+  const store = slow.store('s')
+  void store.clear('a')
+  let isWritten = false
+  void store.set('a', 1).then(() => (isWritten = true))
+  await Promise.all([store.set('b', 1), slow.store('other').set('a', 1)])
+  t.equal(isWritten, false)
+  const listed = keysOf(store)
+  resolve()
+  t.strictSame(await listed, ['a', 'b'])
+})
+
+t.test('if clear() fails in an outage, the operations that wait for it are rejected without being sent', async (t) => {
+  await using queue = await openQueue('memory:')
+  const clear = () => Promise.reject(new TelepathineError('ERR_QUEUE', 'timed out'))
+  const store = withStores(queue, () => ({ clear })).store('s')
+  const [failed, ...waiting] = [store.clear(), store.set('k', 1), store.clear('k'), store.set('k', 2)]
+  await Promise.all([
+    t.rejects(failed, { code: 'ERR_QUEUE', maybeExecuted: undefined }),
+    ...waiting.map((call) => t.rejects(call, { code: 'ERR_QUEUE', maybeExecuted: false })),
+  ])
+  t.equal(await store.get('k'), undefined)
 })
 
 t.test('operations on a key reject during an outage, and succeed again afterwards', async (t) => {
