@@ -6,6 +6,7 @@ import { reportToAllPeers } from '../common/warnings.js'
 import { maxValueBytes } from '../queue/stores/limits.js'
 import type { Store } from '../queue/stores/store.js'
 import { checkStore } from './check.js'
+import { getStoreClock } from './store-clock.js'
 
 /** The storage adapter interface required by Keyv's typings. It is meant to be called only by Keyv. */
 export interface KeyvStore {
@@ -107,7 +108,7 @@ class KeyvAdapter implements KeyvStore {
   }
 
   async set(key: string, value: unknown, ttl?: number): Promise<boolean> {
-    const expiresAt = toExpiresAt(ttl)
+    const expiresAt = toExpiresAt(ttl, getStoreClock(this.#store).wall())
     try {
       // Check the size before calling the store, because an oversized value makes this adapter delete the key. If it
       // waited for the store to reject the value first, that deletion could remove a newer value.
@@ -196,9 +197,9 @@ class KeyvAdapter implements KeyvStore {
  * Converts a TTL to an expiry time. A `ttl` that comes from an environment variable can be a string, or NaN for no TTL.
  * Both are accepted, as with Redis.
  */
-function toExpiresAt(ttl: unknown): number | undefined {
+function toExpiresAt(ttl: unknown, now: number): number | undefined {
   if (ttl === undefined || ttl === null || ttl === false || Number.isNaN(ttl)) return undefined
   const ttlMs = typeof ttl === 'string' ? Number(ttl) : ttl
   if (typeof ttlMs !== 'number' || Number.isNaN(ttlMs)) throw invalidArgument('ttl', ttl, 'a number of milliseconds')
-  return typeof ttl === 'string' && ttlMs === 0 ? undefined : Date.now() + ttlMs
+  return typeof ttl === 'string' && ttlMs === 0 ? undefined : now + ttlMs
 }

@@ -6,6 +6,7 @@ import { errorMessage } from '../common/thrown.js'
 import { reportToAllPeers } from '../common/warnings.js'
 import type { Store } from '../queue/stores/store.js'
 import { checkStore } from './check.js'
+import { getStoreClock } from './store-clock.js'
 
 /** A client's request count for its current rate limit window. */
 export interface RateLimitCount {
@@ -54,6 +55,9 @@ export function rateLimitStore(store: Store): RateLimitStore {
     1,
     'pass windowMs to rateLimit(), and use the store name as the prefix',
   )
+  const clock = getStoreClock(counts)
+  const ignoreIfExpired = (count: RateLimitCount | undefined): RateLimitCount | undefined =>
+    count !== undefined && count.resetTime.getTime() > clock.wall() ? count : undefined
   let windowMs: number | undefined
   // express-rate-limit 8 only logs an error from `init`, so requests must fail too, or they would use the wrong window.
   let initError: TelepathineError | undefined
@@ -67,7 +71,7 @@ export function rateLimitStore(store: Store): RateLimitStore {
     get: async (key) => ignoreIfExpired(await counts.get(toStoreKey(key))),
     increment: async (key) => {
       if (initError !== undefined) throw initError
-      const windowEnd = (): number => Math.min(Date.now() + (windowMs ?? defaultWindowMs), maxDateMs)
+      const windowEnd = (): number => Math.min(clock.wall() + (windowMs ?? defaultWindowMs), maxDateMs)
       const count = (old: RateLimitCount | undefined): RateLimitCount => {
         const { totalHits, resetTime } = ignoreIfExpired(old) ?? { totalHits: 0, resetTime: new Date(windowEnd()) }
         return { totalHits: totalHits + 1, resetTime }
@@ -110,10 +114,6 @@ const maxDateMs = 8.64e15
  * clock skew at the database can end the window early.
  */
 const expiryMarginMs = 60_000
-
-function ignoreIfExpired(count: RateLimitCount | undefined): RateLimitCount | undefined {
-  return count !== undefined && count.resetTime.getTime() > Date.now() ? count : undefined
-}
 
 /**
  * Hashes keys that a store might reject, because a `keyGenerator` can return anything, such as a header of any length.

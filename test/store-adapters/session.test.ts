@@ -65,6 +65,39 @@ t.test("a slow request does not undo another request's extension of the session 
   t.ok((await leftMs('id')) <= 60_000, 'a request may shorten it on purpose')
 })
 
+t.test('a session from get() is not restored after a logout, and neither is a copy of it', async (t) => {
+  const { get, set, destroy } = await setUp(t)
+  await set('id', dataOf('anna'))
+  const loaded = (await get('id')) as SessionData
+  await destroy('id')
+  for (const late of [loaded, { ...loaded }]) await set('id', late)
+  t.equal(await get('id'), null)
+  await set('another id', loaded)
+  t.match(await get('another id'), { user: 'anna' })
+})
+
+t.test("a late save stores its data, but keeps another request's renewal or new lifetime", async (t) => {
+  for (const isFromRequest of [true, false]) {
+    for (const maxAge of [60_000, 3_600_000, 30_000]) {
+      const { get, set, touch, load, clock, store, leftMs } = await loggedIn(t, 60_000)
+      const data = (await get('id')) as SessionData
+      const slow = isFromRequest ? store.createSession({ sessionID: 'id' } as Request, data) : data
+      clock.tick(50_000)
+      const renewed = await load()
+      renewed.cookie.maxAge = maxAge
+      await touch('id', renewed)
+      clock.tick(20_000)
+      for (const uploads of [1, 2]) await set('id', Object.assign(slow, { uploads }))
+      t.match(await get('id'), { uploads: 2, cookie: { expires: renewed.cookie.expires?.toJSON() } })
+      t.equal(await leftMs('id'), maxAge - 20_000)
+      slow.cookie.expires = new Date(0)
+      await set('id', slow)
+      t.equal(await get('id'), null, 'it can still end the session')
+      clock.restore()
+    }
+  }
+})
+
 /**
  * Stores a session and freezes the clock. The returned `costOf` function counts the engine reads and writes that a
  * callback causes.
