@@ -1,4 +1,5 @@
 import type { EventEmitter } from 'node:events'
+import { inContextCopy } from '../common/async/context.js'
 import { deferred, settledWithin } from '../common/async/wait.js'
 import type { Clock } from '../common/time/clock.js'
 
@@ -77,7 +78,8 @@ export class DisconnectListeners {
     this.isInDeliberateCall ||= isDeliberate
     if (isDeliberate) this.deliberateCount++
     try {
-      const result = listener()
+      // Many sockets can disconnect in one loop, and none may see the async context that another's listener entered.
+      const result = inContextCopy(listener)
       if (!(result instanceof Promise)) return result
       this.#removeOverdue()
       const { promise, resolve } = deferred()

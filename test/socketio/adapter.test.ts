@@ -23,6 +23,12 @@ t.test('the key, streamName and channelPrefix options isolate applications', asy
   t.strictSame(await counts({ name: null as never, key: 'mail' }, { name: 'mail' }), [2, 2])
 })
 
+t.test('an adapter announces its server even if init() is never called, as before Socket.IO 4.8.2', async (t) => {
+  const create = createAdapter(new Telepathine(0))
+  const [adapter] = [new Server(), new Server()].map((io) => create(io.of('/')))
+  t.equal(await adapter?.serverCount(), 2)
+})
+
 t.test('in a cluster of two servers', async (t) => {
   // A request waits up to one second for servers that haven't been discovered yet.
   usePausableTime(t)
