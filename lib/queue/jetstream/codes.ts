@@ -1,3 +1,4 @@
+import type { RequestError } from '@nats-io/transport-node'
 import { TelepathineError } from '../../common/errors.js'
 import { errorCodeOf } from '../../common/thrown.js'
 
@@ -47,6 +48,14 @@ const missingStreamCodes: ReadonlySet<unknown> = new Set([
 export function isPermanentError(error: unknown): boolean {
   const code = errorCodeOf(error)
   return error instanceof TelepathineError || (typeof code === 'number' && code >= 10_000 && !transientCodes.has(code))
+}
+
+/**
+ * Whether a request by the NATS client failed because nothing subscribes to its subject. Never use `instanceof` for a
+ * NATS error, because the two NATS packages can each have their own copy of the error classes.
+ */
+export function isNoResponders(error: unknown): boolean {
+  return (error as Partial<RequestError> | undefined)?.isNoResponders?.() === true
 }
 
 /**

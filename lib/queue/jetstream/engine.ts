@@ -72,6 +72,7 @@ import type {
 } from '../engine.js'
 import { describeConnectionError } from '../unreachable.js'
 import { startWatch } from '../watch.js'
+import { isNoResponders } from './codes.js'
 import { readDeadLetters } from './dead-letters.js'
 import { StreamDeliveries } from './deliveries.js'
 import { Leases } from './leases.js'
@@ -149,8 +150,9 @@ async function getJetStreamManager(nc: NatsConnection): Promise<JetStreamManager
     try {
       return await jetstreamManager(nc, { timeout: requestTimeoutMs })
     } catch (error) {
-      if (!(error instanceof Error) || error.name !== 'JetStreamNotEnabled') throw error
-      throw new TelepathineError('ERR_QUEUE', error.message, { cause: error })
+      // The client wraps the request's error, unless it comes from another copy of `@nats-io/nats-core`.
+      if (!isNoResponders(error) && !isNoResponders((error as Error | undefined)?.cause)) throw error
+      throw new TelepathineError('ERR_QUEUE', 'JetStream is not enabled: start nats-server with -js', { cause: error })
     }
   })
 }

@@ -1,8 +1,8 @@
 import { randomBytes } from 'node:crypto'
-import type { NatsConnection, RequestError } from '@nats-io/transport-node'
+import type { NatsConnection } from '@nats-io/transport-node'
 import { createDebug } from '../../common/debug.js'
 import { errorCodeOf } from '../../common/thrown.js'
-import { ServerCode } from './codes.js'
+import { isNoResponders, ServerCode } from './codes.js'
 import { type StreamClient, emptyBytes, type StoredMessage, requestTimeoutMs } from './messages.js'
 import { encodeName } from './streams.js'
 
@@ -150,7 +150,7 @@ export class Leases {
       await this.#nc.request(this.#streamClient.subject('life', incarnation), undefined, { timeout: requestTimeoutMs })
       return false
     } catch (error) {
-      return (error as Partial<RequestError> | undefined)?.isNoResponders?.() === true
+      return isNoResponders(error)
     }
   }
 
