@@ -13,8 +13,8 @@ export interface ClosableServer {
 }
 
 /**
- * Makes `io.close()` close every namespace and wait for its adapter, as it does since Socket.IO 4.8.0. Earlier versions,
- * which NestJS 10 pins, would lose the last packets and the recoverable sessions.
+ * Makes `io.close()` close every namespace and wait for its adapter, as it does since Socket.IO 4.8.0. Earlier
+ * versions, which NestJS 10 pins, would lose the last packets and the recoverable sessions.
  */
 export function awaitAdaptersOnClose(io: ClosableServer): void {
   const { close } = io

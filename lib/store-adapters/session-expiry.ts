@@ -50,8 +50,8 @@ export function isStaleRenewal(loaded: SessionExpiry, stored: SessionExpiry, nex
 }
 
 /**
- * Whether a save must keep the stored cookie and expiry, because the caller left its own cookie unchanged, while another
- * request has since renewed or changed the stored one.
+ * Whether a save must keep the stored cookie and expiry, because the caller left its own cookie unchanged, while
+ * another request has since renewed or changed the stored one.
  *
  * @param isFromRequest whether express-session manages the cookie. It changes `expires` on every renewal, and reflects
  *   a deliberate change in `originalMaxAge`. In a plain object, any change to `expires` is deliberate.

@@ -1,5 +1,5 @@
 import { once } from 'node:events'
-import { createRequire } from 'node:module'
+import { readFile } from 'node:fs/promises'
 import { Server, type Socket } from 'socket.io'
 import t from 'tap'
 import { Telepathine } from '../../lib/index.js'
@@ -53,9 +53,13 @@ t.test('collects acknowledgments from clients on all servers', async (t) => {
   t.strictSame(answers.map(([first]) => first).sort(), [0, 1, 2])
   t.strictSame(await a!.to('nobody').timeout(5_000).emitWithAck('ask'), [])
   const [remote] = await a!.in(members[2]!.socket.id).fetchSockets()
-  // Socket.IO 4.6.2 discards this response, whichever adapter it uses.
-  const { version } = createRequire(import.meta.url)('socket.io/package.json') as { version: string }
-  t.strictSame(await remote!.timeout(5_000).emitWithAck('ask'), version === '4.6.2' ? null : Buffer.from([2]))
+  // Before 4.7.3, Socket.IO discards this response, whichever adapter it uses.
+  const manifest = await readFile(new URL('../../node_modules/socket.io/package.json', import.meta.url), 'utf8')
+  const { version } = JSON.parse(manifest) as { version: string }
+  t.strictSame(
+    await remote!.timeout(5_000).emitWithAck('ask'),
+    /^4\.(6|7\.[0-2]$)/.test(version) ? null : Buffer.from([2]),
+  )
   members[1]!.client.off('ask')
   await t.rejects(a!.timeout(100).emitWithAck('ask'), /timed out/, 'a silent client is not waited for')
 })

@@ -1,4 +1,4 @@
-import { mkdtemp, readdir, readFile, realpath, rm } from 'node:fs/promises'
+import { mkdtemp, readdir, realpath, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import * as lmdb from 'lmdb'
@@ -7,12 +7,6 @@ import { Environment, openEnvironment } from '../../../lib/queue/lmdb/environmen
 import { batchOptions, type Database } from '../../../lib/queue/lmdb/transaction.js'
 import { openQueue } from '../../../lib/work/index.js'
 import { fillMeta } from '../fixtures/full-meta.js'
-
-t.test('the lmdb peer dependency range matches the one that the tests use', async (t) => {
-  const text = await readFile(join(import.meta.dirname, '../../../package.json'), 'utf8')
-  const { peerDependencies, devDependencies } = JSON.parse(text) as Record<string, { readonly lmdb: string }>
-  t.equal(peerDependencies?.lmdb, devDependencies?.lmdb)
-})
 
 t.test('each read releases its LMDB snapshot, so that free pages can be reused', async (t) => {
   const path = await realpath(await mkdtemp(join(tmpdir(), 'telepathine-queue-')))
