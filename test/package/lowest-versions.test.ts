@@ -8,10 +8,9 @@ const { peerDependencies, peerDependenciesMeta } = JSON.parse(
   readFileSync(join(projectRoot, 'package.json'), 'utf8'),
 ) as Record<string, Record<string, unknown>>
 
-t.test('every peer dependency has a documented lowest version, and never makes an installation fail', async (t) => {
+t.test('every peer dependency is optional, and its range starts at the documented lowest version', async (t) => {
   for (const [name, range] of Object.entries(peerDependencies!)) {
-    t.ok(lowestVersions.has(name), `docs/runtimes.md lists ${name}`)
-    // npm rejects a project that has a version outside the range, even if the dependency is optional.
-    t.strictSame([range, peerDependenciesMeta![name]], ['*', { optional: true }], name)
+    const lowest = /\d+\.\d+\.\d+/.exec(String(range))?.[0] ?? 'none'
+    t.strictSame([lowest, peerDependenciesMeta![name]], [lowestVersions.get(name), { optional: true }], name)
   }
 })

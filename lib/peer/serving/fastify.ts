@@ -79,12 +79,13 @@ export class FastifyApp {
    * Handles a call to the server's `listen` that was triggered by {@link FastifyApp.listen}, without opening a port.
    * Returns false for any other call.
    */
-  interceptListen(options: unknown): boolean {
+  interceptListen(options: unknown, callback: unknown): boolean {
     if (typeof options !== 'object' || options === null || !(sharedPortMarker in options)) return false
     const { server } = this.#fastify
     // Call only the `listening` listener that Fastify has just added. The peer emits that event to the other listeners,
-    // which must not get it twice.
-    if (this.#getAddress() !== undefined) server.rawListeners('listening').at(-1)?.call(server)
+    // which must not get it twice. Early releases of Fastify 4 pass their listener as a callback instead.
+    const listener = typeof callback === 'function' ? callback : server.rawListeners('listening').at(-1)
+    if (this.#getAddress() !== undefined) listener?.call(server)
     return true
   }
 

@@ -198,7 +198,7 @@ export class UserServer implements PortServer {
         return getConnections.call(server, (error, own) => report(error, own + count))
       },
       listen: (...options: unknown[]) => {
-        if (this.#fastify?.interceptListen(options[0]) === true) return server
+        if (this.#fastify?.interceptListen(options[0], options[1]) === true) return server
         if (this.#isReserved) throw alreadyListeningError('the server')
         return Reflect.apply(listen, server, options) as HTTPServer
       },
