@@ -28,6 +28,7 @@ export class Invocation implements HandlerContext, CallTimes {
   /** Whether the invocation's method or hook has finished. */
   isFinished = false
   hasThrown = false
+  hasChangedState = false
   isAborted = false
   nestedCalls: HandlerContext['nestedCalls']
   /** The ID used to detect call cycles. It is assigned when this invocation first calls an entity. */

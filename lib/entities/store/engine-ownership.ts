@@ -65,6 +65,10 @@ export class EngineOwnership implements Ownership {
     return !this.#isEnded && this.#lease.isValid()
   }
 
+  confirm(): Promise<boolean> | undefined {
+    return this.#lease.confirm()
+  }
+
   async load(key: string): Promise<LoadedState | undefined> {
     const { values, groups } = this.#deps
     const found = await values.get(groups.states, key)
@@ -138,6 +142,8 @@ export class EngineOwnership implements Ownership {
   async release(): Promise<void> {
     const { clock, values, groups, onError } = this.#deps
     this.#isEnded = true
+    // A host that is shutting down ends its lease after the last release, which would fail the reads that are waiting.
+    await this.#lease.waitForConfirmations()
     const free = encodeOwner({ token: this.token, lease: undefined })
     for (
       const startedAt = clock.now();

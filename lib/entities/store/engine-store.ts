@@ -9,7 +9,15 @@ import type { EntitiesSettings } from '../options.js'
 import { getRetryDelayMs } from '../retry-delay.js'
 import { shardCount } from '../placement.js'
 import { EngineOwnership, type EngineOwnershipDeps } from './engine-ownership.js'
-import { decodeOwner, decodeString, encodeOwner, encodeString, getGroupNames, type LeaseValue } from './formats.js'
+import {
+  confirmsReads,
+  decodeOwner,
+  decodeString,
+  encodeOwner,
+  encodeString,
+  getGroupNames,
+  type LeaseValue,
+} from './formats.js'
 import { HostLease } from './lease.js'
 import { LeaseMonitor } from './other-leases.js'
 import type { EntityStore, StoreEvents } from './store.js'
@@ -77,8 +85,11 @@ export class EngineEntityStore implements EntityStore {
     this.#router = router
     this.#deps = { clock, values, writes, groups, events, onError }
     const [place, site] = [router.durable?.place ?? '', listenerId(router.port)]
-    this.#ownLease = { peer: name, host: hostId, leaseMs, waitsForLease, place, site, incarnation }
-    this.#otherLeases = new LeaseMonitor({ router, type, values, group: groups.leases, own: this.#ownLease })
+    const { liveness } = engineValues
+    const process = liveness?.process ?? confirmsReads
+    const own = { peer: name, host: hostId, leaseMs, waitsForLease, place, site, incarnation, process }
+    this.#ownLease = own
+    this.#otherLeases = new LeaseMonitor({ router, type, clock, values, liveness, group: groups.leases, own })
   }
 
   start(): void {
@@ -172,10 +183,11 @@ export class EngineEntityStore implements EntityStore {
       waitsForLease: this.#ownLease.waitsForLease || this.#otherLeases.hasNameConflict,
       incarnation: this.#router.port.incarnation,
     })
+    const needsConfirmation = this.#ownLease.process === confirmsReads && !this.#ownLease.waitsForLease
     let heldAt = clock.now()
     for (let count = 0; !signal.aborted; count++) {
       const lease = new HostLease(
-        { clock, values, group: groups.leases, onError },
+        { clock, values, group: groups.leases, needsConfirmation, onError },
         `${this.#ownLease.host} ${count}`,
         value,
       )

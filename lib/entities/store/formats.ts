@@ -40,7 +40,18 @@ export interface LeaseValue {
   readonly site: string
   /** The incarnation of the peer that holds the lease. */
   readonly incarnation: number
+  /**
+   * How the holder avoids stale reads if its lease is revoked before it expires:
+   *
+   * - The ID of its process in the queue, if the lease may be revoked only once that process is gone.
+   * - {@link confirmsReads}, if the queue can't prove that.
+   * - Undefined if the stored lease lacks this field, in which case the holder takes no precautions.
+   */
+  readonly process: string | undefined
 }
+
+/** The `process` of a lease whose holder checks that the lease still exists before it responds to a read. */
+export const confirmsReads = ''
 
 export interface OwnerValue {
   readonly token: number
@@ -63,18 +74,24 @@ export function decodeString(bytes: Uint8Array): string {
   return decode<[string]>(bytes)[0]
 }
 
-export function encodeLease({ peer, host, leaseMs, waitsForLease, place, site, incarnation }: LeaseValue): Uint8Array {
-  return encode(peer, host, leaseMs, waitsForLease, place, site, incarnation)
+/**
+ * Encodes a lease. Release 1.9.0 reads `waitsForLease` from the fourth field, which is always set because that release
+ * would otherwise revoke the lease on a refused connection alone.
+ */
+export function encodeLease(lease: LeaseValue): Uint8Array {
+  const { peer, host, leaseMs, waitsForLease, place, site, incarnation, process } = lease
+  return encode(peer, host, leaseMs, true, place, site, incarnation, waitsForLease, process)
 }
 
 /**
- * Decodes a lease. A stored lease may lack the last three fields, in which case the incarnation is parsed from the host
- * ID, where it follows the peer name.
+ * Decodes a lease. A stored lease may have only four fields, in which case the incarnation is parsed from the host ID,
+ * where it follows the peer name.
  */
 export function decodeLease(bytes: Uint8Array): LeaseValue {
-  const [peer, host, leaseMs, waitsForLease, place = '', site = '', incarnation = Number(host.split(' ')[1])] =
-    decode<[string, string, number, boolean, string?, string?, number?]>(bytes)
-  return { peer, host, leaseMs, waitsForLease, place, site, incarnation }
+  const [peer, host, leaseMs, waits, ...optional] =
+    decode<[string, string, number, boolean, string?, string?, number?, boolean?, string?]>(bytes)
+  const [place = '', site = '', incarnation = Number(host.split(' ')[1]), waitsForLease = waits, process] = optional
+  return { peer, host, leaseMs, waitsForLease, place, site, incarnation, process }
 }
 
 export function encodeOwner({ token, lease }: OwnerValue): Uint8Array {

@@ -1,16 +1,25 @@
 import { sleep, raceTimeout } from '../../common/async/wait.js'
 import type { Clock } from '../../common/time/clock.js'
 import type { EngineValues } from '../../queue/engine.js'
+import { getRetryDelayMs } from '../retry-delay.js'
 import { encodeLease, type LeaseValue } from './formats.js'
 
 /** The fraction of a lease's duration that its holder relies on. The rest allows for clock drift. */
 const usableLeaseFraction = 0.8
 const renewalsPerLease = 5
+/**
+ * How long a host waits before it takes over the shards of a lease that is gone, if the queue can't prove that the
+ * holder has exited. A holder that is still running can therefore rely on one lookup of its lease for almost as long,
+ * instead of needing one for every read. Hosts that share a queue must agree on this value.
+ */
+export const takeoverDelayMs = 25
 
 export interface HostLeaseDeps {
   readonly clock: Clock
   readonly values: EngineValues
   readonly group: string
+  /** Whether other hosts may revoke the lease before it expires, while this process is still running. */
+  readonly needsConfirmation: boolean
   readonly onError: (error: unknown) => void
 }
 
@@ -27,6 +36,10 @@ export class HostLease {
   readonly #leaseMs: number
   readonly #getLeaseValue: () => LeaseValue
   readonly #endController = new AbortController()
+  /** Until this time, no other host can have taken over, even if it has revoked the lease. */
+  #confirmedUntil = -Infinity
+  #pendingLookup: Promise<void> | undefined
+  #lastConfirmation: Promise<boolean> | undefined
   #revision = 0
   #validUntil = -Infinity
   #cancelTimer: (() => void) | undefined
@@ -40,6 +53,21 @@ export class HostLease {
 
   isValid(): boolean {
     return this.#deps.clock.now() < this.#validUntil
+  }
+
+  /**
+   * Checks that no other host has taken over as of now. Returns undefined if that is already known. While the queue is
+   * unreachable, it retries until the lease ends.
+   */
+  confirm(): Promise<boolean> | undefined {
+    if (!this.#deps.needsConfirmation) return undefined
+    const now = this.#deps.clock.now()
+    return now < this.#confirmedUntil ? undefined : (this.#lastConfirmation = this.#confirmAsOf(now))
+  }
+
+  /** Resolves once all earlier {@link confirm} calls have their result. */
+  async waitForConfirmations(): Promise<void> {
+    await this.#lastConfirmation
   }
 
   /** Writes the lease for the first time. */
@@ -78,6 +106,25 @@ export class HostLease {
       }
     } catch (error) {
       onError(error)
+    }
+  }
+
+  async #confirmAsOf(at: number): Promise<boolean> {
+    while (this.#confirmedUntil <= at && this.isValid())
+      await (this.#pendingLookup ??= this.#lookUp(at).finally(() => (this.#pendingLookup = undefined)))
+    return at < this.#confirmedUntil
+  }
+
+  async #lookUp(neededSince: number): Promise<void> {
+    const { clock, values, group, onError } = this.#deps
+    const { signal } = this.#endController
+    const sentAt = clock.now()
+    try {
+      if ((await raceTimeout(clock, Infinity, values.get(group, this.id), signal)) === undefined) this.end()
+      else this.#confirmedUntil = sentAt + takeoverDelayMs * usableLeaseFraction
+    } catch (error) {
+      onError(error)
+      await sleep(clock, getRetryDelayMs(clock.now() - neededSince), signal)
     }
   }
 

@@ -30,6 +30,10 @@ export class MemoryOwnership implements Ownership {
     return !this.isEnded
   }
 
+  confirm(): undefined {
+    return undefined
+  }
+
   async load(key: string): Promise<LoadedState> {
     const state = this.states.get(key)
     return { revision: state === undefined ? 0 : 1, state }

@@ -1,11 +1,16 @@
 import { mayReachWrongSocket, networkNamespaceId } from '../../work/listener-id.js'
-import type { EngineValue, EngineValues } from '../../queue/engine.js'
+import { sleep } from '../../common/async/wait.js'
+import { dropOldest } from '../../common/pure/bounded.js'
+import type { Clock } from '../../common/time/clock.js'
+import type { EngineValue, EngineValues, ProcessLiveness } from '../../queue/engine.js'
 import type { MessageRouter } from '../../work/wire/message-router.js'
-import { decodeLease, type LeaseValue } from './formats.js'
+import { confirmsReads, decodeLease, type LeaseValue } from './formats.js'
+import { takeoverDelayMs } from './lease.js'
 
 /** The minimum interval between connection attempts to one lease holder. */
 const minConnectIntervalMs = 50
 const maxRevokedHosts = 1_000
+const maxEndedLeases = 1_000
 
 /** One revision of another host's lease, as observed by this host. */
 interface ObservedLease {
@@ -21,7 +26,9 @@ interface ObservedLease {
 export interface LeaseMonitorDeps {
   readonly router: MessageRouter
   readonly type: string
+  readonly clock: Clock
   readonly values: EngineValues
+  readonly liveness: ProcessLiveness | undefined
   readonly group: string
   /** The value that this host writes to its own leases. */
   readonly own: LeaseValue
@@ -31,6 +38,9 @@ export interface LeaseMonitorDeps {
  * Revokes the leases of hosts that are gone, either because the lease wasn't renewed in time or because the holder's
  * port is closed. Revocation is a compare-and-set operation, so it fails if the holder has renewed the lease in the
  * meantime.
+ *
+ * A firewall can make a live holder's port look closed. If the queue tracks processes, it must therefore agree that the
+ * holder is gone. Otherwise, the holder confirms its lease for reads; see {@link takeoverDelayMs}.
  */
 export class LeaseMonitor {
   readonly #deps: LeaseMonitorDeps
@@ -44,6 +54,8 @@ export class LeaseMonitor {
    * host's lease twice.
    */
   readonly #revokedHosts = new Set<string>()
+  /** When this host first knew that a lease was gone, by ID. */
+  readonly #endedLeases = new Map<string, number>()
 
   constructor(deps: LeaseMonitorDeps) {
     this.#deps = deps
@@ -55,7 +67,7 @@ export class LeaseMonitor {
   }
 
   /**
-   * Resolves to the name of the peer that holds a lease, or to undefined if the lease has ended permanently.
+   * Resolves to the name of the peer that holds a lease, or to undefined once its shards can be taken over.
    *
    * If the queue might be a copy, the lease's holder could belong to another cluster. In that case, resolves to this
    * peer's own name, so that callers keep retrying on this peer until the lease expires.
@@ -67,6 +79,7 @@ export class LeaseMonitor {
       check = values
         .get(group, id)
         .then((value) => this.#checkLease(id, value))
+        .then((holder) => holder ?? this.#waitForLastReads(id))
         .finally(() => this.#pendingChecks.delete(id))
       this.#pendingChecks.set(id, check)
     }
@@ -89,6 +102,16 @@ export class LeaseMonitor {
     for (const observed of this.#observedLeases.values()) if (observed.lease.peer === peer) observed.isRefused = true
   }
 
+  /** Waits until the holder of a lease that is gone can no longer rely on its last confirmation. */
+  async #waitForLastReads(id: string): Promise<undefined> {
+    const { clock, own } = this.#deps
+    if (own.process !== confirmsReads) return
+    const endedAt = this.#endedLeases.get(id) ?? clock.now()
+    dropOldest(this.#endedLeases.set(id, endedAt), maxEndedLeases)
+    const leftMs = endedAt + takeoverDelayMs - clock.now()
+    if (leftMs > 0) await sleep(clock, Math.ceil(leftMs))
+  }
+
   async #checkLease(id: string, value: EngineValue | undefined): Promise<string | undefined> {
     const { router, values, group, own } = this.#deps
     if (value === undefined) return void this.#observedLeases.delete(id)
@@ -103,7 +126,7 @@ export class LeaseMonitor {
     const { lease, revision, seenAt } = observed
     const isExpired = now - seenAt >= lease.leaseMs
     const holder = this.#canConnectToHolder(lease) ? lease.peer : own.peer
-    if (!isExpired && !this.#isProcessGone(observed, now)) return holder
+    if (!isExpired && !(await this.#mayRevokeEarly(observed, now))) return holder
     if (this.#revokedHosts.size >= maxRevokedHosts) this.#revokedHosts.clear()
     const isRevoked = (await values.replace(group, id, revision, undefined)) !== undefined
     if (!isRevoked) return holder
@@ -136,17 +159,18 @@ export class LeaseMonitor {
   }
 
   /**
-   * Whether the lease holder's TCP port is known to be closed. Also starts a connection attempt, if a refused
-   * connection would prove that the holder has exited.
+   * Whether a lease can be revoked before it expires, without causing stale reads. Also starts a connection attempt,
+   * if a refused connection would suggest that the holder has exited.
    */
-  #isProcessGone(observed: ObservedLease, now: number): boolean {
-    const { router, own } = this.#deps
-    const { peer, host, waitsForLease, site, incarnation } = observed.lease
+  async #mayRevokeEarly(observed: ObservedLease, now: number): Promise<boolean> {
+    const { router, liveness, own } = this.#deps
+    const { peer, host, waitsForLease, site, incarnation, process } = observed.lease
     if (waitsForLease || own.waitsForLease || host === own.host || this.#revokedHosts.has(host)) return false
     // If the lease has this peer's name and listener ID, this process is now listening on the lease holder's address,
     // so the holder must have exited.
     if (peer === own.peer) return site === own.site
-    if (router.registry.isAlive(peer) || !this.#canConnectToHolder(observed.lease)) return false
+    if (process === undefined || router.registry.isAlive(peer) || !this.#canConnectToHolder(observed.lease))
+      return false
     // A refused connection proves that the holder is gone only if it went to the holder's own socket. So the holder
     // must be in this network namespace, or be the same incarnation as the cluster member with that name.
     const isMember = incarnation === router.port.state.view.peer(peer)?.incarnation
@@ -156,6 +180,6 @@ export class LeaseMonitor {
       observed.dialledAt = now
       router.dial(peer)
     }
-    return observed.isRefused
+    return observed.isRefused && (process === confirmsReads || (await liveness?.isGone(process)) === true)
   }
 }

@@ -19,6 +19,11 @@ export interface Ownership {
   /** Whether this host still owns the shard. Once it returns false, it always does. */
   isValid(): boolean
   /**
+   * Checks that this host is still the owner, because another host can take over before `isValid` notices. Returns
+   * undefined if no check is needed. Never rejects.
+   */
+  confirm(): Promise<boolean> | undefined
+  /**
    * Reads an entity's state, and prevents earlier owners from changing it. Resolves to undefined if the read must be
    * retried.
    *

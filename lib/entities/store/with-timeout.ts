@@ -9,7 +9,7 @@ import { type EngineValues, isLeaseGroup } from '../../queue/engine.js'
  * The timeout starts when a call becomes the oldest one, not when it is sent. Otherwise, a slow engine would receive
  * retries of calls that it is still working on, and would never catch up.
  */
-export function withTimeout(values: EngineValues, clock: Clock, ms: number): Required<EngineValues> {
+export function withTimeout(values: EngineValues, clock: Clock, ms: number): EngineValues {
   const [guardLease, guardOther] = [createTimeoutGuard(clock, ms), createTimeoutGuard(clock, ms)]
   const guard = <T>(group: string, call: Promise<T>): Promise<T> =>
     (isLeaseGroup(group) ? guardLease : guardOther)(call)

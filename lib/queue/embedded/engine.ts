@@ -37,6 +37,7 @@ import type {
   JobPage,
   ListedJob,
   PageOptions,
+  ProcessLiveness,
   NewJob,
   OutcomeListener,
   JobDependencies,
@@ -99,12 +100,7 @@ export class EmbeddedEngine implements Engine, SiblingListener {
     changes: async (mark) => this.#read(() => this.#records.changes(mark)),
     replace: (record, jobs) => this.#replaceRecord(record, jobs),
   }
-  readonly values: EngineValues = {
-    get: async (group, key) => this.#read(() => this.#values.get(group, key)),
-    replace: (...args) => this.#writer.write(() => this.#values.replace(...args)),
-    all: async (group) => this.#read(() => this.#values.all(group)),
-    keys: async (...args) => this.#read(() => this.#values.keys(...args)),
-  }
+  readonly values: EngineValues & { readonly liveness: ProcessLiveness }
   readonly control: EngineControl = {
     has: async (token) => this.#read(() => this.#jobStore.has(token)),
     cancel: (token, outcome) => this.#cancel(token, outcome),
@@ -131,7 +127,6 @@ export class EmbeddedEngine implements Engine, SiblingListener {
   readonly #writer: BatchWriter
   readonly #locks: LocalLocks
   readonly #records: RecordTable
-  readonly #values: ValueTable
   readonly #keepMs: number
   readonly #consumers: LocalConsumers
   readonly #watches = new Map<string, Set<OutcomeListener>>()
@@ -157,7 +152,14 @@ export class EmbeddedEngine implements Engine, SiblingListener {
     this.#writer = new BatchWriter(transactions, this.#jobStore, (notices) => this.#broadcastNotices(notices))
     this.#keepMs = keepMs
     this.#records = new RecordTable(table)
-    this.#values = new ValueTable(table)
+    const values = new ValueTable(table)
+    this.values = {
+      get: async (group, key) => this.#read(() => values.get(group, key)),
+      replace: (...args) => this.#writer.write(() => values.replace(...args)),
+      all: async (group) => this.#read(() => values.all(group)),
+      keys: async (...args) => this.#read(() => values.keys(...args)),
+      liveness: { process, isGone: async (other) => !this.#read(() => this.#jobStore.processes()).includes(other) },
+    }
     this.#consumers = new LocalConsumers({
       jobStore: this.#jobStore,
       records: this.#records,

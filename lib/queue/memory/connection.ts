@@ -176,6 +176,7 @@ export class MemoryConnection implements EmbeddedHost {
         replace: wrapWrite(values.replace),
         all: wrapRead(values.all),
         keys: wrapRead(values.keys),
+        liveness: { process: this.process, isGone: wrapRead(values.liveness.isGone) },
       },
       stores: {
         get: wrapRead(stores.get),

@@ -63,20 +63,13 @@ export class GuaranteeExceptions {
   /**
    * Returns the earliest time at which another peer might have taken over this instance's entity, or `at` if no
    * takeover was possible. A takeover can happen while the owner is still running if its port refuses connections,
-   * because other peers then assume that it has died.
+   * because other peers then assume that it has died, unless the queue can prove otherwise.
    */
   earliestTakeoverAt({ by }: Instance, at: number): number {
-    const { leaseMS, waitForLease } = this.world
-    const [refuseFault] = waitForLease ? [] : this.history.faultsBetween(['refuse'], at - leaseMS, at, by.machine)
+    const { leaseMS, waitForLease, provesExits } = this.world
+    const [refuseFault] =
+      waitForLease || provesExits === true ? [] : this.history.faultsBetween(['refuse'], at - leaseMS, at, by.machine)
     return refuseFault === undefined ? at : Math.max(refuseFault.from, at - leaseMS)
-  }
-
-  /**
-   * Returns the staleness bound for a read from this instance at time `at`. The read is allowed to return the entity's
-   * state from any moment since the returned time.
-   */
-  oldestReadableTime(instance: Instance, at: number): number {
-    return Math.min(at, Math.max(this.earliestTakeoverAt(instance, at), this.successorOpenedAt(instance)))
   }
 
   /** Returns when a later owner opened the entity, or Infinity if none did. */
@@ -104,7 +97,8 @@ export class GuaranteeExceptions {
   isEventFromStaleOwner(call: EntityCall | undefined): boolean {
     const run = call?.runs[0]
     if (call === undefined || run === undefined || valueAfter(call) !== run.saw) return false
-    return this.world.hasQueue && this.oldestReadableTime(run.instance, run.to) < run.to && this.#markUsed('gap:refuse')
+    const replacedAt = Math.max(this.earliestTakeoverAt(run.instance, run.to), this.successorOpenedAt(run.instance))
+    return this.world.hasQueue && replacedAt < run.to && this.#markUsed('gap:refuse')
   }
 
   /**

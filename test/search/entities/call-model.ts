@@ -15,11 +15,7 @@ export function checkCalls(allowances: GuaranteeExceptions, check: Check): void 
     const strict = calls.flatMap((call) => toOperation(allowances, call) ?? [])
     // The state that survived the faults is unknown, so assume that it is whatever the first call found.
     if (guaranteesApplyFrom > 0) strict.push({ id: 0, from: 0, to: 0, found: 0, left: strict[0]?.found ?? 0 })
-    let end = findLinearizationFailure(strict)
-    if (end !== undefined) {
-      end = findLinearizationFailure(strict.map((operation) => allowStaleRead(allowances, operation)))
-      allowances.usedExceptions.add('stale:refuse')
-    }
+    const end = findLinearizationFailure(strict)
     check('linearizable', end === undefined, end?.operation.to ?? 0, () => {
       return `call ${end?.operation.id} of k${key} found ${end?.operation.found} where the state was ${end?.value}`
     })
@@ -39,8 +35,7 @@ function checkOutcome(allowances: GuaranteeExceptions, call: EntityCall, check: 
   if (response !== undefined) check('once', step.method !== 'throw' && response.last === runs[0]?.saw, to, describe)
   const [run] = runs
   if (response !== undefined && run !== undefined && allowances.world.hasQueue) {
-    const isOwner = run.to < allowances.successorOpenedAt(run.instance)
-    check('lease', isOwner || allowances.earliestTakeoverAt(run.instance, run.to) < run.to, run.to, describe)
+    check('lease', run.to < allowances.successorOpenedAt(run.instance), run.to, describe)
   }
   if (from >= history.healedAt) check('healed', response !== undefined, from, describe)
   if (step.surge !== undefined) {
@@ -92,14 +87,4 @@ function toOperation(allowances: GuaranteeExceptions, call: EntityCall): Operati
   const { key, token, from: openedAt } = run.instance
   const next = history.instances.find((each) => each.key === key && each.from > openedAt && each.token >= token)
   return { id, from: run.from, to: heardAt, until: next?.from ?? Infinity, found, left }
-}
-
-/**
- * Relaxes the linearizability check for a read by moving its start time back to when the entity's owner might have been
- * replaced. This is needed because an owner whose port refuses connections can return stale state.
- */
-function allowStaleRead(allowances: GuaranteeExceptions, operation: Operation): Operation {
-  const run = allowances.history.calls[operation.id - 1]?.runs[0]
-  if (run === undefined || operation.found !== operation.left) return operation
-  return { ...operation, from: Math.min(operation.from, allowances.oldestReadableTime(run.instance, run.to)) }
 }

@@ -33,6 +33,7 @@ export function generatePlan(seed: number): Plan {
     hosts: machines > 2 && randomChance(random, 0.3) ? machines - 1 : machines,
     keys: isDuel ? oneOf(1, 2, 4) : oneOf(1, 2, 4, 12),
     hasQueue,
+    provesExits: randomChance(seededRandom(seed).fork('exits'), 0.25),
     latencyMs: oneOf([0, 0], [0.1, 1], [0.1, 1], [1, 20], [5, 60]),
     leaseMS: oneOf(2_000, 5_000, 5_000),
     waitForLease: hasQueue && randomChance(random, isDuel ? 0.2 : 0.4),

@@ -11,6 +11,8 @@ export interface World {
   readonly hosts: number
   readonly keys: number
   readonly hasQueue: boolean
+  /** Whether the queue can prove that a process has exited, as a directory can and a server can't. */
+  readonly provesExits?: boolean
   /** The range of the one-way latency to the queue. */
   readonly latencyMs: readonly [number, number]
   /** The first machine's clock skew, which lasts for the whole run. */

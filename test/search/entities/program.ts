@@ -76,6 +76,7 @@ export class EntityProgram {
     this.#peer = peer.on('error', (error: unknown) => this.#recordUnexpectedError(error))
     this.#clock = getPeerPort(peer).clock.simulated?.clock as Clock
     this.queue = queue?.of(peer)
+    if (world.provesExits !== true) Reflect.deleteProperty(this.queue?.engine.values ?? {}, 'liveness')
     this.#work = new Dispatcher(peer, { queue, maxPending })
     const register = defineRegister(world, {
       hook: (entity, what) => this.#runHook(entity, what),
