@@ -1,5 +1,6 @@
 import { createHash } from 'node:crypto'
 import { describeValue } from '../../common/arguments.js'
+import type { Report } from '../../common/warnings.js'
 import type { Notice } from '../../gossip/effects.js'
 import { systemKey } from '../../peer/names.js'
 import type { PeerObserver, PeerPort } from '../../peer/port.js'
@@ -8,6 +9,7 @@ import type { EngineRecord } from '../../queue/engine.js'
 import type { Queue } from '../../queue/queue.js'
 import { readAdvert } from '../routing/adverts.js'
 import type { ServiceRegistry } from '../routing/service-registry.js'
+import { QueueErrorReporter } from './queue-errors.js'
 
 const formatVersion = 1
 export const identityRecordName = '\0identity'
@@ -50,6 +52,7 @@ export class QueueIdentity implements PeerObserver {
   readonly #otherQueues = new Map<string, OtherQueue>()
   /** The names of the leader elections that this peer has joined. A name can occur more than once. */
   readonly #elections: string[] = []
+  readonly #errors: QueueErrorReporter
   readonly #unobserve: () => void
   #identity: string | undefined
   /**
@@ -66,6 +69,7 @@ export class QueueIdentity implements PeerObserver {
     this.#port = port
     this.#queue = queue
     this.#registry = registry
+    this.#errors = new QueueErrorReporter(port)
     if (queue.engine.records === undefined && queue.place !== '') this.#identity = shortHash(queue.place)
     this.#unobserve = port.observe(this)
   }
@@ -208,26 +212,32 @@ export class QueueIdentity implements PeerObserver {
     let waitMs = Infinity
     for (const [peer, other] of this.#findMismatchedPeers()) {
       const remainingMs = Math.ceil(Math.max(other.seenAt, this.#identitySeenAt) + mismatchDelayMs - clock.now())
-      if (remainingMs <= 0) this.#reportSharedName(peer, other)
+      if (remainingMs <= 0) this.#reportSharedNames(peer, other)
       waitMs = Math.min(waitMs, remainingMs <= 0 ? mismatchDelayMs : remainingMs)
     }
-    this.#cancelTimer = waitMs === Infinity ? undefined : clock.after(waitMs, () => this.#checkMismatchedPeers())
+    // An `error` listener may have stopped the peer.
+    const isDone = waitMs === Infinity || this.#isEnded || !this.#port.isRunning
+    this.#cancelTimer = isDone ? undefined : clock.after(waitMs, () => this.#checkMismatchedPeers())
   }
 
-  #reportSharedName(peer: string, { elections }: OtherQueue): void {
+  /** Two leaders are an error, whereas a shared job name can be intentional, as with a local queue on each machine. */
+  #reportSharedNames(peer: string, { elections }: OtherQueue): void {
     const own = this.#registry.getPeerEndpoints(this.#port.name)
     const [served] =
       [...this.#registry.getPeerEndpoints(peer)].find(
         ([name, { offer }]) => offer.durable && own.get(name)?.offer.durable,
       ) ?? []
-    const name = served ?? this.#elections.find((each) => elections.includes(each))
-    if (name === undefined) return
+    if (served !== undefined) this.#port.reporter.report(this.#createReport(peer, 'serves', served))
+    for (const name of this.#elections.filter((each) => elections.includes(each)))
+      this.#errors.report(this.#createReport(peer, 'leads', name))
+  }
+
+  #createReport(peer: string, verb: 'serves' | 'leads', name: string): Report {
     const cause =
-      `${peer} ${served === undefined ? 'leads' : 'serves'} ${describeValue(name)} from a different queue than ` +
+      `${peer} ${verb} ${describeValue(name)} from a different queue than ` +
       `${this.#port.name} (${this.#queue.url}). Each queue has its own jobs, schedules, locks and leaders`
     const remedy = 'open the same queue on all peers: one directory on one machine, or a server for several machines'
-    const subject = `another queue ${this.#port.name} ${name}`
-    this.#port.reporter.report({ code: 'ERR_QUEUE', subject, cause, remedy })
+    return { code: 'ERR_QUEUE', subject: `another queue ${this.#port.name} ${verb} ${name}`, cause, remedy }
   }
 }
 

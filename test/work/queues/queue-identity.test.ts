@@ -42,11 +42,20 @@ t.test('peers that serve one job name from different queues warn and list each o
   t.equal(await otherQueues(a, 'bill'), undefined)
 })
 
-t.test('peers warn if they call lead() with the same name on different queues', async (t) => {
+t.test('peers emit one error for each name that they lead on different queues, but none for a job name', async (t) => {
   const { sim, a, c } = await cluster()
-  for (const work of [a, c]) work.lead('boss', forEver)
-  const warnings = await captureWarnings(() => sim.run(10_000))
-  t.match(warnings, [/ leads "boss" from a different queue/, / leads "boss" from a different queue/])
+  const errors: Error[] = []
+  sim.peers[0]!.on('error', (error) => errors.push(error))
+  for (const work of [a, c]) serve(work, 'bill')
+  await captureWarnings(() => sim.run(30_000))
+  t.strictSame(errors, [])
+  for (const work of [a, c]) for (const name of ['boss', 'bill']) work.lead(name, forEver)
+  t.equal((await captureWarnings(() => sim.run(30_000))).length, 4)
+  t.match(errors, [
+    { code: 'ERR_QUEUE', message: / leads "boss" from a different queue/ },
+    { code: 'ERR_QUEUE', message: / leads "bill" from a different queue/ },
+  ])
+  t.equal(errors.length, 2)
 })
 
 t.test('a copy of a queue directory is a different queue, but another path to the original is not', async (t) => {
