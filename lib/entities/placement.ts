@@ -19,7 +19,7 @@ export const noQueueStoreId = ''
 
 /**
  * A special `since` value that marks a host as being on standby. Such a host gets no shards, because hosts with a
- * different queue are serving the entities.
+ * different queue have served the entities.
  */
 export const standbyMarker = Number.MAX_SAFE_INTEGER
 
@@ -67,6 +67,25 @@ export class Placement {
    */
   get servers(): readonly Endpoint[] {
     return this.#registry.endpoints(this.#services.calls)
+  }
+
+  /** A hash of the names of the {@link servers}. */
+  get serversHash(): number {
+    return this.servers.reduce((hash, { peer }) => hash32(peer, hash), 0)
+  }
+
+  /** The live peers that may have states in memory. */
+  get memoryHosts(): string[] {
+    // Hosts on release 1.9.0 don't offer the `memory` service.
+    const withoutQueue = this.endpoints
+      .map(parseHostAdvertisement)
+      .filter(({ store, since }) => store === noQueueStoreId && since !== standbyMarker)
+    return [...new Set([...this.#registry.endpoints(this.#services.memory), ...withoutQueue].map(({ peer }) => peer))]
+  }
+
+  /** Whether states are being moved from the hosts' memory into a queue. */
+  get isImporting(): boolean {
+    return this.store !== noQueueStoreId && this.#registry.endpoints(this.#services.memory).length > 0
   }
 
   /**

@@ -113,7 +113,8 @@ export interface EntitiesOptions {
   /**
    * Whether to wait for the previous owner's lease to expire even if its port refuses connections. On PostgreSQL and
    * JetStream, this prevents a second instance when a firewall blocks a live host, and reads no longer confirm the
-   * lease. Failover from a killed peer then takes about `leaseMS`. A host must have a queue to set it. Default: `false`.
+   * lease. Failover from a killed peer then takes about `leaseMS`. A host must have a queue to set it.
+   * Default: `false`.
    */
   waitForLease?: boolean | undefined
   /**

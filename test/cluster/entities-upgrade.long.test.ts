@@ -61,6 +61,10 @@ async function upgradeAndReturn(t: Test, url?: string): Promise<void> {
 
 t.test('entity state and keepOpen() survive an upgrade and a rollback, without a queue', (t) => upgradeAndReturn(t))
 
+t.test('entity state survives an upgrade and a rollback, with a directory', (t) =>
+  upgradeAndReturn(t, `file:${t.testdir()}`),
+)
+
 t.test('entity state survives an upgrade and a rollback', { skip: noPostgres ?? false }, async (t) => {
   const server = await postgres()
   t.teardown(() => server.remove())

@@ -25,32 +25,42 @@ t.test('when the nth host joins, at most 1.5/n of the shards move, all to the ne
   }
 })
 
-t.test('a host with a different queue or no queue owns no entities, and every host logs a warning', async (t) => {
-  const cluster = await Cluster.of(counter, { peers: 1 })
-  const other = await openQueue('memory:')
-  const warnings = await captureWarnings(async () => {
-    cluster.install(cluster.sim.add(), other)
-    cluster.options = { hasQueue: false }
-    cluster.add()
-    await cluster.sim.run(500)
-  })
-  t.match(warnings.toSorted(), [
-    /serves the entities of counter, .*Either side may have the up-to-date entity states/,
-    /hosts no entities of counter, .*a different queue. Either side/,
-    /hosts no entities of counter, .*a queue, but this host has none. Either side/,
-  ])
-  const owners = await cluster.until(
-    Promise.all(
-      keysOf(12).map((key, i) =>
-        cluster
-          .at(i % 3)
-          .get(key)
-          .where(),
+t.test(
+  'a host with a different queue or no queue owns no entities, and the hosts with a queue emit an error',
+  async (t) => {
+    const cluster = await Cluster.of(counter, { peers: 1 })
+    const other = await openQueue('memory:')
+    const warnings = await captureWarnings(async () => {
+      cluster.install(cluster.sim.add(), other)
+      cluster.options = { hasQueue: false }
+      cluster.add()
+      await cluster.sim.run(500)
+    })
+    t.match(warnings.toSorted(), [
+      /serves the entities of counter, .*Either side may have the up-to-date entity states/,
+      /hosts no entities of counter, .*a different queue. Either side/,
+      /no longer hosts the entities of counter, because it has no queue/,
+    ])
+    await cluster.sim.run(60_000)
+    const errors = cluster.errors.toSorted((a, b) => a.message.localeCompare(b.message))
+    t.match(errors, [
+      { code: 'ERR_QUEUE', message: /serves the entities of counter/ },
+      { code: 'ERR_QUEUE', message: /hosts no entities of counter/ },
+    ])
+    t.equal(errors.length, 2)
+    const owners = await cluster.until(
+      Promise.all(
+        keysOf(12).map((key, i) =>
+          cluster
+            .at(i % 3)
+            .get(key)
+            .where(),
+        ),
       ),
-    ),
-  )
-  t.strictSame(new Set(owners), new Set([0]))
-})
+    )
+    t.strictSame(new Set(owners), new Set([0]))
+  },
+)
 
 t.test("a host that uses a copy of the cluster's queue is assigned no entities", async (t) => {
   const cluster = await Cluster.of(counter, { peers: 1 })
@@ -143,32 +153,4 @@ t.test('a standby host does not take over during a deploy that overlaps a queue 
     cluster.queue.setFaults({})
     t.equal(await cluster.until(added), 2)
   }
-})
-
-/** Creates a host without a queue, increments its counter to 1, and then adds a host with a queue. */
-async function withFirstQueue() {
-  const cluster = await Cluster.of(counter, { peers: 1, hasQueue: false })
-  const tea = cluster.at(0).get('tea')
-  await cluster.until(tea.add())
-  await captureWarnings(async () => {
-    cluster.install(cluster.sim.add(), cluster.queue)
-    await cluster.sim.run(2_000)
-  })
-  return { cluster, sim: cluster.sim, tea }
-}
-
-t.test('a host without a queue reports on shutdown that its states are not copied into the queue', async (t) => {
-  const { cluster, tea } = await withFirstQueue()
-  t.equal(await cluster.until(tea.read()), 0)
-  const warnings = await captureWarnings(() => t.rejects(cluster.until(cluster.at(0).stop()), { code: 'ERR_QUEUE' }))
-  t.match(warnings, [/is dropping its states of counter, because they are not copied into a queue/])
-  t.equal(warnings.length, 1)
-})
-
-t.test('a standby host without a queue keeps its entity states, even during a queue outage', async (t) => {
-  const { cluster, sim, tea } = await withFirstQueue()
-  cluster.queue.setFaults({ isAway: true })
-  await sim.run(7_000)
-  await cluster.until(cluster.at(1).stop())
-  t.equal(await cluster.until(tea.read()), 1)
 })

@@ -22,7 +22,7 @@ const maxConcurrentOpens = 4
 
 export interface KeepOpenManagerDeps {
   readonly clock: Clock
-  readonly store: EntityStore
+  readonly listKeepOpenShards: EntityStore['listKeepOpenShards']
   readonly isAssigned: (shard: number) => boolean
   /** Resolves to the shard if this host owns it or can claim it now. */
   readonly locate: (shard: number) => Promise<Shard | string | undefined>
@@ -92,14 +92,14 @@ export class KeepOpenManager {
    * of them.
    */
   async #claimKeepOpenShards(): Promise<boolean> {
-    const { store, isAssigned, locate } = this.#deps
+    const { listKeepOpenShards, isAssigned, locate } = this.#deps
     const claim = async (index: number): Promise<boolean> => {
       const shard = await this.#runLimited(() => locate(index))
       if (typeof shard !== 'object') return false
       if (shard.needsKeepOpenScan && !this.#scanningShards.has(shard)) void this.#scanShard(shard)
       return true
     }
-    return (await Promise.all((await store.listKeepOpenShards()).filter(isAssigned).map(claim))).every(Boolean)
+    return (await Promise.all((await listKeepOpenShards()).filter(isAssigned).map(claim))).every(Boolean)
   }
 
   async #scanShard(shard: Shard): Promise<void> {

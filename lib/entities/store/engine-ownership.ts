@@ -203,23 +203,14 @@ export class EngineOwnership implements Ownership {
   }
 
   async #addKeepOpenKey(key: string): Promise<void> {
-    const { groups } = this.#deps
-    await this.#writeMarker(groups.kept(this.#shard), key)
-    await (this.#shardMarkerWrite ??= this.#writeMarker(groups.keptShards, String(this.#shard)).catch(
+    const { values, groups } = this.#deps
+    await writeMarker(values, groups.kept(this.#shard), key)
+    await (this.#shardMarkerWrite ??= writeMarker(values, groups.keptShards, String(this.#shard)).catch(
       (error: unknown) => {
         this.#shardMarkerWrite = undefined
         throw error
       },
     ))
-  }
-
-  /** Writes a marker even if it already exists. The new revision makes any concurrent removal of the marker fail. */
-  async #writeMarker(group: string, key: string): Promise<void> {
-    const { values } = this.#deps
-    let revision = 0
-    while ((await values.replace(group, key, revision, encodeString())) === undefined) {
-      revision = (await values.get(group, key))?.revision ?? 0
-    }
   }
 
   async #isOwner(): Promise<boolean> {
@@ -228,5 +219,13 @@ export class EngineOwnership implements Ownership {
     this.#isEnded = true
     events.onShardLost(this.#shard, this)
     return false
+  }
+}
+
+/** Writes a marker even if it already exists. The new revision makes any concurrent removal of the marker fail. */
+export async function writeMarker(values: EngineValues, group: string, key: string): Promise<void> {
+  let revision = 0
+  while ((await values.replace(group, key, revision, encodeString())) === undefined) {
+    revision = (await values.get(group, key))?.revision ?? 0
   }
 }

@@ -2,12 +2,13 @@ import { sleep } from '../../common/async/wait.js'
 import { hash32 } from '../../common/pure/hash.js'
 import type { Clock } from '../../common/time/clock.js'
 import { shortErrorMessage } from '../../peer/health/problems.js'
+import type { Caller } from '../../work/client/caller.js'
 import { listenerId } from '../../work/listener-id.js'
 import type { EngineValues } from '../../queue/engine.js'
 import type { MessageRouter } from '../../work/wire/message-router.js'
 import type { EntitiesSettings } from '../options.js'
 import { getRetryDelayMs } from '../retry-delay.js'
-import { shardCount } from '../placement.js'
+import { type Placement, shardCount } from '../placement.js'
 import { EngineOwnership, type EngineOwnershipDeps } from './engine-ownership.js'
 import {
   confirmsReads,
@@ -20,6 +21,7 @@ import {
 } from './formats.js'
 import { HostLease } from './lease.js'
 import { LeaseMonitor } from './other-leases.js'
+import { StateImporter } from './state-importer.js'
 import type { EntityStore, StoreEvents } from './store.js'
 import { withTimeout } from './with-timeout.js'
 import { Semaphore } from '../../common/async/semaphore.js'
@@ -39,6 +41,8 @@ class StateWriteSemaphore extends Semaphore {}
 export interface EngineStoreDeps {
   readonly router: MessageRouter
   readonly clock: Clock
+  readonly caller: Caller
+  readonly placement: Placement
   readonly type: string
   /** An ID that is unique across all hosts and all their restarts. */
   readonly hostId: string
@@ -51,6 +55,7 @@ export interface EngineStoreDeps {
  * as long as that lease exists.
  */
 export class EngineEntityStore implements EntityStore {
+  readonly importer: StateImporter
   readonly #router: MessageRouter
   readonly #deps: EngineOwnershipDeps
   readonly #ownLease: LeaseValue
@@ -63,7 +68,8 @@ export class EngineEntityStore implements EntityStore {
   #isSweeping = false
   #cancelSweep: (() => void) | undefined
 
-  constructor({ router, clock, type, hostId, settings, events }: EngineStoreDeps, engineValues: EngineValues) {
+  constructor(deps: EngineStoreDeps, engineValues: EngineValues) {
+    const { router, clock, caller, placement, type, hostId, settings, events } = deps
     const { name, incarnation, problems } = router.port
     const { leaseMs, waitsForLease } = settings
     const values = withTimeout(engineValues, clock, leaseMs)
@@ -84,10 +90,11 @@ export class EngineEntityStore implements EntityStore {
     )
     this.#router = router
     this.#deps = { clock, values, writes, groups, events, onError }
+    this.importer = new StateImporter({ ...this.#deps, port: router.port, caller, placement, type })
     const [place, site] = [router.durable?.place ?? '', listenerId(router.port)]
     const { liveness } = engineValues
-    const process = liveness?.process ?? confirmsReads
-    const own = { peer: name, host: hostId, leaseMs, waitsForLease, place, site, incarnation, process }
+    const processId = liveness?.process ?? confirmsReads
+    const own = { peer: name, host: hostId, leaseMs, waitsForLease, place, site, incarnation, processId }
     this.#ownLease = own
     this.#otherLeases = new LeaseMonitor({ router, type, clock, values, liveness, group: groups.leases, own })
   }
@@ -117,6 +124,9 @@ export class EngineEntityStore implements EntityStore {
         const holder = await this.#otherLeases.findLeaseHolder(owner.lease)
         if (holder !== undefined) return holder
       }
+      // A shard that is new to the queue may be in the memory of a host that this peer has yet to discover.
+      if (found === undefined && this.importer.isDiscovering) return undefined
+      if (!(await this.importer.isShardFree(shard))) return undefined
       await this.#acquireShard(
         lease,
         shard,
@@ -183,7 +193,7 @@ export class EngineEntityStore implements EntityStore {
       waitsForLease: this.#ownLease.waitsForLease || this.#otherLeases.hasNameConflict,
       incarnation: this.#router.port.incarnation,
     })
-    const needsConfirmation = this.#ownLease.process === confirmsReads && !this.#ownLease.waitsForLease
+    const needsConfirmation = this.#ownLease.processId === confirmsReads && !this.#ownLease.waitsForLease
     let heldAt = clock.now()
     for (let count = 0; !signal.aborted; count++) {
       const lease = new HostLease(

@@ -47,10 +47,10 @@ export interface LeaseValue {
    * - {@link confirmsReads}, if the queue can't prove that.
    * - Undefined if the stored lease lacks this field, in which case the holder takes no precautions.
    */
-  readonly process: string | undefined
+  readonly processId: string | undefined
 }
 
-/** The `process` of a lease whose holder checks that the lease still exists before it responds to a read. */
+/** The `processId` of a lease whose holder checks that the lease still exists before it responds to a read. */
 export const confirmsReads = ''
 
 export interface OwnerValue {
@@ -79,8 +79,8 @@ export function decodeString(bytes: Uint8Array): string {
  * would otherwise revoke the lease on a refused connection alone.
  */
 export function encodeLease(lease: LeaseValue): Uint8Array {
-  const { peer, host, leaseMs, waitsForLease, place, site, incarnation, process } = lease
-  return encode(peer, host, leaseMs, true, place, site, incarnation, waitsForLease, process)
+  const { peer, host, leaseMs, waitsForLease, place, site, incarnation, processId } = lease
+  return encode(peer, host, leaseMs, true, place, site, incarnation, waitsForLease, processId)
 }
 
 /**
@@ -90,8 +90,8 @@ export function encodeLease(lease: LeaseValue): Uint8Array {
 export function decodeLease(bytes: Uint8Array): LeaseValue {
   const [peer, host, leaseMs, waits, ...optional] =
     decode<[string, string, number, boolean, string?, string?, number?, boolean?, string?]>(bytes)
-  const [place = '', site = '', incarnation = Number(host.split(' ')[1]), waitsForLease = waits, process] = optional
-  return { peer, host, leaseMs, waitsForLease, place, site, incarnation, process }
+  const [place = '', site = '', incarnation = Number(host.split(' ')[1]), waitsForLease = waits, processId] = optional
+  return { peer, host, leaseMs, waitsForLease, place, site, incarnation, processId }
 }
 
 export function encodeOwner({ token, lease }: OwnerValue): Uint8Array {

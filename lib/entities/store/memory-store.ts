@@ -1,6 +1,5 @@
 import { every } from '../../common/async/timers.js'
 import { deferred, sleep } from '../../common/async/wait.js'
-import { hash32 } from '../../common/pure/hash.js'
 import type { Clock } from '../../common/time/clock.js'
 import type { Caller } from '../../work/client/caller.js'
 import type { Loss } from '../../peer/shutdown/losses.js'
@@ -9,6 +8,7 @@ import { getRetryDelayMs } from '../retry-delay.js'
 import { noQueueStoreId, type Placement, shardCount, shardOf } from '../placement.js'
 import { RequestKind, type TransferredState, type EntityRequest, getServiceNames } from '../wire.js'
 import { MemoryOwnership, type MemoryUsage } from './memory-ownership.js'
+import type { StateImporter } from './state-importer.js'
 import type { EntityStore, StoreEvents } from './store.js'
 import { Semaphore } from '../../common/async/semaphore.js'
 
@@ -78,6 +78,8 @@ export class MemoryEntityStore implements EntityStore {
   readonly #sendLimitsByPeer = new Map<string, Semaphore>()
   readonly #discoveryEndsAt: number
   readonly #discoveryDone = deferred()
+  /** Set once this peer has a queue. The store then only hands off the shards that it has. */
+  #importer: StateImporter | undefined
   #discoveryTicks = 0
   #lastToken = 0
   #isEnded = false
@@ -87,6 +89,15 @@ export class MemoryEntityStore implements EntityStore {
     this.#service = getServiceNames(deps.type).calls
     this.#discoveryEndsAt = deps.clock.now() + discoveryDelayMs
     this.#usage = { bytes: 0, maxBytes: deps.maxBytes }
+  }
+
+  get isEmpty(): boolean {
+    return this.#shards.size === 0
+  }
+
+  /** Makes the states of released shards move into this peer's queue, unless the other hosts use a different one. */
+  handOffTo(importer: StateImporter): void {
+    this.#importer = importer
   }
 
   start(): void {
@@ -105,7 +116,7 @@ export class MemoryEntityStore implements EntityStore {
     if (!port.hasJoined || this.#deps.clock.now() < this.#discoveryEndsAt) return undefined
     if (this.#discoveryTicks < discoveryIterations && port.peer.livePeers().length > 0)
       await this.#discoveryDone.promise
-    const view = this.#hashMembership()
+    const view = this.#deps.placement.serversHash
     const others = registry.endpoints(this.#service).filter(({ peer }) => peer !== port.name)
     const responses = await Promise.all(
       others.map(({ peer }) => this.#request(peer, [RequestKind.isFree, shard, view])),
@@ -138,7 +149,9 @@ export class MemoryEntityStore implements EntityStore {
     this.#isEnded = true
     this.#discoveryDone.resolve()
     const { router, type, placement, addLoss } = this.#deps
-    const hasSuccessor = placement.hasOtherHost(router.port.name) || this.#findUnresponsiveHost() !== undefined
+    const hasQueue = this.#importer !== undefined || placement.store !== noQueueStoreId
+    const hasSuccessor =
+      hasQueue || placement.hasOtherHost(router.port.name) || this.#findUnresponsiveHost() !== undefined
     let unsent = 0
     for (const ownership of this.#shards.values()) {
       if (ownership.isEnded || hasSuccessor) unsent += ownership.states.size
@@ -147,7 +160,8 @@ export class MemoryEntityStore implements EntityStore {
     this.#shards.clear()
     if (unsent === 0) return
     const cause = `${router.port.name} stopped before handing off ${unsent} states of ${type}`
-    const remedy = 'pass a higher grace or timeoutMS to stop(), or use a queue'
+    const alternative = hasQueue ? 'check the hosts with a queue' : 'use a queue'
+    const remedy = `pass a higher grace or timeoutMS to stop(), or ${alternative}`
     if (hasSuccessor) addLoss({ code: 'ERR_TIMEOUT', cause, remedy })
     router.port.reporter.report({
       code: 'ERR_TIMEOUT',
@@ -160,15 +174,14 @@ export class MemoryEntityStore implements EntityStore {
   }
 
   /**
-   * Handles {@link RequestKind.isFree}. Returns whether this host agrees that `requester` can create the shard with no
-   * state.
+   * Handles {@link RequestKind.isFree}. Returns whether this host agrees that `requester` can take the shard without
+   * waiting for any states from this host.
    */
   isFree(shard: number, requester: string, view: number): boolean {
-    return (
-      !this.#shards.has(shard) &&
-      view === this.#hashMembership() &&
-      this.#deps.placement.getAssignedHost(shard) === requester
-    )
+    const { placement } = this.#deps
+    // States that have moved into this peer's queue are out of reach for a requester that has none.
+    if (this.#importer !== undefined && placement.store === noQueueStoreId) return false
+    return !this.#shards.has(shard) && view === placement.serversHash && placement.getAssignedHost(shard) === requester
   }
 
   /**
@@ -198,13 +211,9 @@ export class MemoryEntityStore implements EntityStore {
     return port.state.view.unresponsivePeers.find((peer) => registry.getPeerEndpoints(peer).has(hosts))
   }
 
-  /** Returns a hash of the names of all peers that might own shards. */
-  #hashMembership(): number {
-    return this.#deps.router.registry.endpoints(this.#service).reduce((hash, { peer }) => hash32(peer, hash), 0)
-  }
-
   #isAssigned(shard: number): boolean {
-    return !this.#isEnded && this.#deps.placement.getAssignedHost(shard) === this.#deps.router.port.name
+    const { placement, router } = this.#deps
+    return !this.#isEnded && this.#importer === undefined && placement.getAssignedHost(shard) === router.port.name
   }
 
   #createShard(shard: number, states: readonly TransferredState[]): void {
@@ -218,11 +227,12 @@ export class MemoryEntityStore implements EntityStore {
   }
 
   /**
-   * Sends a shard's state to whichever host the shard is currently assigned to. If there is no host, the state is lost.
-   * Hosts that have a queue don't accept transfers, so the shard stays here until they are gone or this host stops.
+   * Sends a shard's state to whichever host the shard is currently assigned to. If there is no host, the shard stays
+   * here until there is one, or until this host stops and the state is lost.
    */
   async #handOffShard(shard: number, ownership: MemoryOwnership): Promise<void> {
-    const { placement, router, clock, type, addLoss } = this.#deps
+    const { placement, router, clock } = this.#deps
+    const { name } = router.port
     ownership.isEnded = true
     const states = [...ownership.states].map(([key, each]): TransferredState => [
       key,
@@ -232,49 +242,32 @@ export class MemoryEntityStore implements EntityStore {
     ])
     for (const startedAt = clock.now(); states.length > 0 && !this.#isEnded;) {
       const to = placement.getAssignedHost(shard)
-      if (to === router.port.name) {
+      const isQueueInUse = placement.store !== noQueueStoreId
+      if (this.#importer !== undefined && (to === name || !isQueueInUse)) {
+        if (await this.#importer.import(shard, states)) break
+      } else if (to === name) {
         ownership.clear()
         return this.#createShard(shard, states)
-      }
-      if (placement.store === noQueueStoreId && to === undefined) {
-        if (clock.now() - startedAt >= newHostTimeoutMs) {
-          const host = this.#findUnresponsiveHost()
-          const why = host === undefined ? 'no other peer hosts that type' : `the host ${host} is not responding`
-          const cause = `${router.port.name} is dropping its states of ${type}, because ${why}`
-          const remedy = 'keep another host running and reachable, or use a queue'
-          if (host !== undefined) addLoss({ code: 'ERR_PEER_LOST', cause, remedy })
-          const count = states.length
-          router.port.reporter.report({
-            code: 'ERR_NO_WORKER',
-            subject: type,
-            cause,
-            remedy,
-            lossKind: 'states',
-            count,
-          })
-          break
-        }
-      } else if (placement.store === noQueueStoreId && to !== undefined) {
+      } else if (to !== undefined) {
         if (await this.#transfer(to, shard, ownership.token, states)) break
-      } else if (!placement.has(router.port.name)) {
-        const cause = `${router.port.name} is dropping its states of ${type}, because they are not copied into a queue`
-        const remedy = 'the hosts with a queue have their own states'
-        addLoss({ code: 'ERR_QUEUE', cause, remedy })
-        const count = states.length
-        router.port.reporter.report({
-          code: 'ERR_QUEUE',
-          subject: type,
-          cause,
-          remedy,
-          lossKind: 'states',
-          count,
-        })
+      } else if (!isQueueInUse && !placement.has(name) && clock.now() - startedAt >= newHostTimeoutMs) {
+        this.#reportDroppedStates(states.length)
         break
       }
       await sleep(clock, getRetryDelayMs(clock.now() - startedAt))
     }
     ownership.clear()
     this.#shards.delete(shard)
+  }
+
+  #reportDroppedStates(count: number): void {
+    const { router, type, addLoss } = this.#deps
+    const host = this.#findUnresponsiveHost()
+    const why = host === undefined ? 'no other peer hosts that type' : `the host ${host} is not responding`
+    const cause = `${router.port.name} is dropping its states of ${type}, because ${why}`
+    const remedy = 'keep another host running and reachable, or use a queue'
+    if (host !== undefined) addLoss({ code: 'ERR_PEER_LOST', cause, remedy })
+    router.port.reporter.report({ code: 'ERR_NO_WORKER', subject: type, cause, remedy, lossKind: 'states', count })
   }
 
   #transfer(to: string, shard: number, token: number, states: readonly TransferredState[]): Promise<boolean> {

@@ -105,7 +105,7 @@ export class LeaseMonitor {
   /** Waits until the holder of a lease that is gone can no longer rely on its last confirmation. */
   async #waitForLastReads(id: string): Promise<undefined> {
     const { clock, own } = this.#deps
-    if (own.process !== confirmsReads) return
+    if (own.processId !== confirmsReads) return
     const endedAt = this.#endedLeases.get(id) ?? clock.now()
     dropOldest(this.#endedLeases.set(id, endedAt), maxEndedLeases)
     const leftMs = endedAt + takeoverDelayMs - clock.now()
@@ -164,12 +164,12 @@ export class LeaseMonitor {
    */
   async #mayRevokeEarly(observed: ObservedLease, now: number): Promise<boolean> {
     const { router, liveness, own } = this.#deps
-    const { peer, host, waitsForLease, site, incarnation, process } = observed.lease
+    const { peer, host, waitsForLease, site, incarnation, processId } = observed.lease
     if (waitsForLease || own.waitsForLease || host === own.host || this.#revokedHosts.has(host)) return false
     // If the lease has this peer's name and listener ID, this process is now listening on the lease holder's address,
     // so the holder must have exited.
     if (peer === own.peer) return site === own.site
-    if (process === undefined || router.registry.isAlive(peer) || !this.#canConnectToHolder(observed.lease))
+    if (processId === undefined || router.registry.isAlive(peer) || !this.#canConnectToHolder(observed.lease))
       return false
     // A refused connection proves that the holder is gone only if it went to the holder's own socket. So the holder
     // must be in this network namespace, or be the same incarnation as the cluster member with that name.
@@ -180,6 +180,6 @@ export class LeaseMonitor {
       observed.dialledAt = now
       router.dial(peer)
     }
-    return observed.isRefused && (process === confirmsReads || (await liveness?.isGone(process)) === true)
+    return observed.isRefused && (processId === confirmsReads || (await liveness?.isGone(processId)) === true)
   }
 }

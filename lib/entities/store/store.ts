@@ -92,6 +92,6 @@ export interface StoreEvents {
   onShardAcquired(shard: number, ownership: Ownership): void
   /** Called when this host has lost a shard because another host now owns it. */
   onShardLost(shard: number, ownership: Ownership): void
-  /** Called when a key's state has arrived from another host while this host already owned the shard. */
+  /** Called when a key's state has arrived from a host's memory, in case this host already owns the shard. */
   onStateMerged(shard: number, key: string): void
 }

@@ -20,7 +20,7 @@ t.test('decodes leases, shard owners and states stored in format version 1', asy
     place: '',
     site: '',
     incarnation: NaN,
-    process: undefined,
+    processId: undefined,
   })
   t.equal(decodeLease(bytesOf('9501a170a770203720732031cd1388c2')).incarnation, 7, 'from the id of the host')
   t.strictSame(decodeOwner(bytesOf('930107a16c')), { token: 7, lease: 'l' })
@@ -38,7 +38,7 @@ t.test('a lease tells hosts that read only its first seven fields to wait until 
     place: '',
     site: '',
     incarnation: 7,
-    process: 'x',
+    processId: 'x',
   }
   const bytes = encodeLease(lease)
   t.equal(Buffer.from(bytes).toString('hex'), '9a01a170a168cd1388c3a0a007c2a178')
