@@ -85,6 +85,18 @@ t.test('a read that waits for an earlier write fails if another host has taken o
   t.match(await cluster.until(failure), { code: 'ERR_PEER_LOST' })
 })
 
+t.test("the next owner waits until the previous one's last confirmation has expired", async (t) => {
+  const { cluster, sim, owner, other, own, far } = await owned({ isServer: true })
+  sim.partition([owner])
+  await sim.run(10_000)
+  const [values, group] = [cluster.valuesOf(other), 'entities/counter/leases']
+  await cluster.until(own.read())
+  for (const [id, { revision }] of await values.all(group))
+    if (id.startsWith(sim.peers[owner]!.name)) await values.replace(group, id, revision, undefined)
+  t.equal(await cluster.until(far.add()), 2)
+  t.match(await cluster.failure(own.read()), { code: 'ERR_PEER_LOST' })
+})
+
 t.test('reads share a lookup of the lease, and need none unless it can be revoked from a live host', async (t) => {
   const cases: [ClusterOptions, number][] = [
     [{ isServer: true }, 1],

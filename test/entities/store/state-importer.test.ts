@@ -44,11 +44,16 @@ test('states and keepOpen() move into an added queue, even if its host is called
 })
 
 test('a host with a queue opens no entity while a slow initial sync hides the other hosts', async (t) => {
-  const { sim, results, addQueueHost } = await inMemory(1)
-  for (let n = 0; n < 200; n++) sim.peers[0]!.set(`key ${n}`, 'x'.repeat(30_000))
+  const { cluster, sim, results, addQueueHost } = await inMemory(1)
+  // The next host's advertisements follow these keys in its log.
+  const peer = sim.add()
+  for (let n = 0; n < 200; n++) peer.set(`key ${n}`, 'x'.repeat(30_000))
+  cluster.install(peer)
+  await sim.run(5_000)
+  await cluster.until(cluster.at(0).stop())
   sim.network.set({ latencyMs: [25, 25] })
   addQueueHost()
-  t.strictSame(await results(1, 'read'), [1])
+  t.strictSame(await results(2, 'read'), [1])
 })
 
 test('a host with a queue waits for the states of a host that is already stopping', async (t) => {
@@ -64,20 +69,25 @@ test('a host with a queue waits for the states of a host that is already stoppin
   t.strictSame(await results(1, 'read'), [2, 1])
 })
 
-test('no state is lost or listed late if the queue is slow and flaky during the move', async (t) => {
+test('no state is lost if the queue is slow and flaky during the move', async (t) => {
   const { cluster, sim, queue, results, addQueueHost } = await inMemory()
   queue.setFaults({ failures: 0.3, latencyMs: [5, 50] })
-  const { entities, peer } = addQueueHost()
-  await cluster.until(peer.joined())
-  while (
-    (await cluster.until(queue.engine.values!.keys(getGroupNames('counter').states, '', 1).catch(() => []))).length ===
-    0
-  )
-    await sim.run(1)
-  queue.setFaults({ latencyMs: [5, 50] })
-  t.equal((await cluster.until(entities.keys())).keys.length, keys.length)
+  addQueueHost()
+  await sim.run(5_000)
+  queue.setFaults({})
   t.strictSame(await results(0, 'read'), [1])
+  t.equal(cluster.at(2).stats.open, keys.length)
   t.strictSame(cluster.errors, [])
+})
+
+test('keys() waits for the states that are still in memory', async (t) => {
+  const { cluster, sim, addQueueHost } = await inMemory()
+  const slow = cluster.at(0).get(keys[0]!).add(3_000)
+  await sim.run(10)
+  const { entities } = addQueueHost()
+  await sim.run(1_000)
+  t.equal((await cluster.until(entities.keys())).keys.length, keys.length)
+  await slow
 })
 
 test('after the only host with a queue is gone, calls wait for the next one instead of finding no state', async (t) => {
