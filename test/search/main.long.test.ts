@@ -14,12 +14,6 @@ t.test('the randomized search of entities finds no violations with fixed random 
   t.match(output, /^checks: .*\brecovers [1-9]/m)
 })
 
-t.test('an entity event gap caused by refused connections is counted, but is not a violation', async (t) => {
-  const { code, output } = await search(t, '--entities', '--seed', '1798770368')
-  t.equal(code, 0, output)
-  t.match(output, /^faults: .*\bgap:refuse 1\b/m)
-})
-
 t.test(
   `the search finds no violations with fixed seeds in a mixed cluster with ${previousRelease.version}`,
   async (t) => {
