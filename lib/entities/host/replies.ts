@@ -3,7 +3,7 @@ import { TelepathineError } from '../../common/errors.js'
 import { CallError } from '../../work/errors.js'
 import { encodeErrorRecord, toErrorRecord } from '../../work/wire/error-record.js'
 import { EncodedValue } from '../../work/wire/payload.js'
-import { ReplyKind, rejectedReply, type EntityReply } from '../wire.js'
+import { ReplyKind, failedReply, type EntityReply } from '../wire.js'
 import type { HostDeps } from './deps.js'
 
 export type Outcome = EntityReply | EncodedValue | string | number | boolean | null
@@ -23,7 +23,7 @@ export function createResultReply({ maxPayloadBytes }: HostDeps, result: unknown
 export function createErrorReply({ maxPayloadBytes, stacks }: HostDeps, thrown: unknown): Outcome {
   const record = toErrorRecord(thrown, stacks)
   if (record.code === 'ERR_DENIED' && thrown instanceof TelepathineError && !(thrown instanceof CallError)) {
-    return rejectedReply('ERR_DENIED', record.message)
+    return failedReply('ERR_DENIED', record.message)
   }
   return encodeErrorRecord(record, (reduced) => EncodedValue.of([ReplyKind.threw, reduced], maxPayloadBytes))
 }

@@ -347,8 +347,15 @@ export class JetStreamEngine implements Engine {
     if (message === undefined) return undefined
     const known = { token, service: decodeName(message.subject.split('.').at(-2) as string), dueAt: undefined }
     const letter = buried && decodeDeadLetter(buried.data)
-    if (letter === undefined) return { ...known, state: 'waiting', bytes: message.data }
-    return { ...known, state: 'dead', bytes: letter.job, outcome: letter.outcome }
+    if (letter !== undefined) return { ...known, state: 'dead', bytes: letter.job, outcome: letter.outcome }
+    // A job that has been delivered may be running, or may have been requeued.
+    const { delivered } = await this.#streams.consumerInfo(known.service)
+    return {
+      ...known,
+      state: 'waiting',
+      bytes: message.data,
+      ...(message.seq > delivered.stream_seq && { attempts: 0 }),
+    }
   }
 
   async dead(service: string, limit: number, options?: PageOptions): Promise<DeadLetter[]> {

@@ -16,7 +16,10 @@ const pendingReadTimeoutMs = 50
 export interface ValueSource {
   /** Whether the source is a Node.js or web stream, whose chunks are parts of a single result. */
   readonly isReadable: boolean
-  /** How many chunks of bytes or text have been read from a stream. Unlike objects, they are useless on their own. */
+  /**
+   * How many of the values so far are only parts of a result: any bytes, and a stream's text. A generator's strings can
+   * be progress messages.
+   */
   dataChunks: number
   next(): ReadResult | Promise<ReadResult>
   close(): unknown
@@ -83,8 +86,10 @@ export async function emitSourceValues(call: ValueSink, source: ValueSource, tim
             if (signal.aborted) reject(signal.reason)
           })
       read = undefined
+      // A generator's return value is its result, whatever it has yielded.
+      if (done === true && value !== undefined) source.dataChunks = 0
       if (done === true) return call.seal === undefined ? value : call.seal(value)
-      if (source.isReadable && isData(value)) source.dataChunks++
+      if (isBytes(value) || (source.isReadable && typeof value === 'string')) source.dataChunks++
       await call.emit(value)
     }
   } catch (error) {
@@ -98,8 +103,8 @@ export async function emitSourceValues(call: ValueSink, source: ValueSource, tim
   }
 }
 
-function isData(chunk: unknown): boolean {
-  return typeof chunk === 'string' || ArrayBuffer.isView(chunk) || chunk instanceof ArrayBuffer
+function isBytes(chunk: unknown): boolean {
+  return chunk instanceof Uint8Array || chunk instanceof ArrayBuffer
 }
 
 /**
@@ -109,7 +114,7 @@ function isData(chunk: unknown): boolean {
  */
 export function checkSingleResult({ dataChunks }: ValueSource, service: string): void {
   if (dataChunks <= 1) return
-  const problem = `${JSON.stringify(service)} returned a stream of ${dataChunks} chunks where one result is expected`
+  const problem = `${JSON.stringify(service)} produced ${dataChunks} chunks where one result is expected`
   throw new TelepathineError('ERR_VALUE', `${problem}: return the entire contents, or call it with stream()`)
 }
 

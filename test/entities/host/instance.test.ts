@@ -117,7 +117,7 @@ t.test('an error in the open hook fails one call, whereas one in the close hook 
   t.strictSame(cluster.log, ['abort', 'close'])
   t.strictSame(await cluster.until(stub.steps()), ['open', 'close', 'open'])
   t.strictSame(await cluster.until(stub.call()), [cluster.sim.peers[0]!.name, 'number', false])
-  t.match(await cluster.failure(stub.deny()), { code: 'ERR_DENIED', message: 'not you' })
+  t.match(await cluster.failure(stub.deny()), { code: 'ERR_DENIED', message: 'not you', maybeExecuted: true })
   t.match(await cluster.failure(stub.drain()), { code: 'ERR_HANDLER' })
   await cluster.sim.run(200)
   t.match(cluster.errors, [{ message: 'no more' }])

@@ -5,10 +5,17 @@ import { queuedCrew } from '../fixtures/simulated.js'
 const partial = {
   text: () => Readable.from(['a', 'b']),
   bytes: () => Readable.from([Buffer.of(1), Buffer.of(2)], { objectMode: false, highWaterMark: 0 }),
+  async *wrapped() {
+    yield* Readable.from([Buffer.of(1), Buffer.of(2)])
+  },
   web: () => ReadableStream.from([Uint8Array.of(1), Uint8Array.of(2)]),
   arrayBuffers: () => ReadableStream.from([new ArrayBuffer(1), new ArrayBuffer(1)]),
 }
 const whole = {
+  *previews() {
+    yield* [Buffer.of(1), Buffer.of(2)]
+    return 'last'
+  },
   oneChunk: () => Readable.from(['last']),
   objects: () => Readable.from([{ percent: 50 }, 'last']),
   *generator() {
@@ -31,7 +38,7 @@ t.test('a request or job fails instead of returning the last chunk of a stream o
   const error = {
     code: 'ERR_HANDLER',
     maybeExecuted: true,
-    message: /"read" returned a stream of 2 chunks.*stream\(\)/,
+    message: /"read" produced 2 chunks.*stream\(\)/,
   }
   for (const name of Object.keys(partial)) {
     t.match(await crew.error(work.request('read', name)), error, name)
