@@ -14,6 +14,11 @@ t.test('the randomized search of entities finds no violations with fixed random 
   t.match(output, /^checks: .*\brecovers [1-9]/m)
 })
 
+t.test("a dispatcher whose stop() finishes just after its peer's isn't reported as leaving a timer", async (t) => {
+  const { code, output } = await search(t, '--entities', '--plan', 'test/search/fixtures/overlapping-stops.json')
+  t.equal(code, 0, output)
+})
+
 t.test(
   `the search finds no violations with fixed seeds in a mixed cluster with ${previousRelease.version}`,
   async (t) => {
