@@ -150,9 +150,10 @@ async function getJetStreamManager(nc: NatsConnection): Promise<JetStreamManager
     try {
       return await jetstreamManager(nc, { timeout: requestTimeoutMs })
     } catch (error) {
-      // The client wraps the request's error, unless it comes from another copy of `@nats-io/nats-core`.
-      if (!isNoResponders(error) && !isNoResponders((error as Error | undefined)?.cause)) throw error
-      throw new TelepathineError('ERR_QUEUE', 'JetStream is not enabled: start nats-server with -js', { cause: error })
+      // The client doesn't recognize the request's error if it comes from another copy of `@nats-io/nats-core`.
+      if (!isNoResponders(error) && (error as Error | undefined)?.name !== 'JetStreamNotEnabled') throw error
+      const message = 'JetStream is not enabled: start nats-server with -js, and enable JetStream for this account'
+      throw new TelepathineError('ERR_QUEUE', message, { cause: error })
     }
   })
 }

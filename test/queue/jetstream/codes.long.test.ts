@@ -1,3 +1,4 @@
+import { join } from 'node:path'
 import t from 'tap'
 import { openQueue } from '../../../lib/work/index.js'
 import { fileTimeoutMs } from '../../fixtures/limits.js'
@@ -10,4 +11,11 @@ t.test('openQueue() says so if JetStream is not enabled', { skip: missing('nats-
   const server = await nats(['-js=false'])
   t.teardown(() => server.remove())
   await t.rejects(openQueue(server.url), { code: 'ERR_QUEUE', message: /JetStream is not enabled/ })
+})
+
+t.test('openQueue() says so if the account has no JetStream', { skip: missing('nats-server') ?? false }, async (t) => {
+  const dir = t.testdir({ 'nats.conf': 'accounts: { plain: { users: [{ user: a, password: b }] } }' })
+  const server = await nats(['-c', join(dir, 'nats.conf')])
+  t.teardown(() => server.remove())
+  await t.rejects(openQueue(server.url.replace('//', '//a:b@')), { code: 'ERR_QUEUE', message: /for this account/ })
 })
