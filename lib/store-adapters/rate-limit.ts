@@ -6,7 +6,7 @@ import { errorMessage } from '../common/thrown.js'
 import { reportToAllPeers } from '../common/warnings.js'
 import type { Store } from '../queue/stores/store.js'
 import { checkStore } from './check.js'
-import { getStoreClock } from './store-clock.js'
+import { getStoreClock, toSystemTime } from './store-clock.js'
 
 /** A client's request count for its current rate limit window. */
 export interface RateLimitCount {
@@ -58,6 +58,11 @@ export function rateLimitStore(store: Store): RateLimitStore {
   const clock = getStoreClock(counts)
   const ignoreIfExpired = (count: RateLimitCount | undefined): RateLimitCount | undefined =>
     count !== undefined && count.resetTime.getTime() > clock.wall() ? count : undefined
+  // express-rate-limit compares `resetTime` with `Date.now()` to compute its headers.
+  const withSystemTime = ({ totalHits, resetTime }: RateLimitCount): RateLimitCount => ({
+    totalHits,
+    resetTime: new Date(Math.min(toSystemTime(clock, resetTime.getTime()), maxDateMs)),
+  })
   let windowMs: number | undefined
   // express-rate-limit 8 only logs an error from `init`, so requests must fail too, or they would use the wrong window.
   let initError: TelepathineError | undefined
@@ -68,7 +73,10 @@ export function rateLimitStore(store: Store): RateLimitStore {
       if (initError !== undefined) throw initError
       windowMs = Number(options.windowMs)
     },
-    get: async (key) => ignoreIfExpired(await counts.get(toStoreKey(key))),
+    get: async (key) => {
+      const count = ignoreIfExpired(await counts.get(toStoreKey(key)))
+      return count && withSystemTime(count)
+    },
     increment: async (key) => {
       if (initError !== undefined) throw initError
       const windowEnd = (): number => Math.min(clock.wall() + (windowMs ?? defaultWindowMs), maxDateMs)
@@ -76,7 +84,7 @@ export function rateLimitStore(store: Store): RateLimitStore {
         const { totalHits, resetTime } = ignoreIfExpired(old) ?? { totalHits: 0, resetTime: new Date(windowEnd()) }
         return { totalHits: totalHits + 1, resetTime }
       }
-      return counts.update(toStoreKey(key), count, windowEnd() + expiryMarginMs)
+      return withSystemTime(await counts.update(toStoreKey(key), count, windowEnd() + expiryMarginMs))
     },
     decrement: async (key) => {
       try {

@@ -10,3 +10,8 @@ export function fromSystemTime(clock: Clock, time: number): number {
   // Two readings of the same clock can differ, which would make an unchanged time look changed.
   return clock === systemClock ? time : Math.floor(time + clock.wall() - Date.now())
 }
+
+/** The inverse of {@link fromSystemTime}. */
+export function toSystemTime(clock: Clock, time: number): number {
+  return clock === systemClock ? time : Math.ceil(time + Date.now() - clock.wall())
+}

@@ -14,7 +14,8 @@ t.test('in a simulation, rate limits, cached values and sessions expire by virtu
   const [limiter, cache] = [rateLimitStore(open('limit')), keyvStore(open('cache'))]
   const sessions = sessionStore(session, open('sessions'), { lifetimeMS: 60_000 })
   limiter.init({ windowMs: 60_000 })
-  await limiter.increment('anna')
+  const leftMs = (await limiter.increment('anna')).resetTime.getTime() - Date.now()
+  t.ok(leftMs > 0 && leftMs <= 60_001, 'the Retry-After header is computed from the system clock')
   await cache.set('tea', 4, 60_000)
   for (const [id, settings] of Object.entries({ withMaxAge: { maxAge: 60_000 }, without: {} }))
     await Promise.resolve(sessions.set(id, { cookie: Object.assign(new session.Cookie(), settings) }))

@@ -20,16 +20,18 @@ interface ActiveStore extends StoreDeps {
   readonly queues: Map<string, KeyQueue>
 }
 
-/** A `clear` call that hasn't finished. */
+/** A `clear` call that hasn't finished, or several consecutive ones with the same prefix. */
 interface PendingClear {
   readonly store: string
   readonly prefix: string
   readonly finished: Promise<void>
-  /** The later operations on matching keys, in call order. */
-  readonly blocked: BlockedOperation[]
+  /** The operations that followed each call, in call order. All but the last group run before the keys are deleted. */
+  readonly groups: BlockedOperation[][]
+  hasStarted: boolean
 }
 
 interface BlockedOperation {
+  readonly key: string
   readonly start: () => void
   readonly reject: (error: unknown) => void
 }
@@ -58,9 +60,9 @@ export class KeyQueues {
     let last: PendingClear | undefined
     for (const clear of this.#clears) if (clear.store === store && key.startsWith(clear.prefix)) last = clear
     if (last === undefined) return this.#enqueue(store, key, operation)
-    const { blocked } = last
+    const blocked = last.groups.at(-1) as BlockedOperation[]
     return new Promise((resolve, reject) => {
-      blocked.push({ start: () => resolve(this.#enqueue(store, key, operation)), reject })
+      blocked.push({ key, start: () => resolve(this.#enqueue(store, key, operation)), reject })
     })
   }
 
@@ -68,22 +70,34 @@ export class KeyQueues {
    * Runs `deleteKeys` after all earlier operations on the keys that start with `prefix`, and before all later ones.
    * If it fails because of an outage, the operations that wait for it are rejected too. They would otherwise time out
    * one group after another.
+   *
+   * Calls that are waiting for the same prefix share one run of `deleteKeys`, so that frequent ones build no backlog.
    */
   clear(store: string, prefix: string, deleteKeys: () => Promise<void>): Promise<void> {
+    const earlier = this.#findClears(store, prefix)
+    const last = earlier.at(-1)
+    if (last?.prefix === prefix && !last.hasStarted) {
+      last.groups.push([])
+      return last.finished
+    }
+    const groups: BlockedOperation[][] = [[]]
     const run = async (): Promise<void> => {
       try {
-        await this.waitForPending(store, prefix)
+        await waitForClears(earlier)
+        clear.hasStarted = true
+        for (const group of groups.splice(0, groups.length - 1)) this.#startAsIfCleared(store, group)
+        await this.#waitForKeys(store, prefix)
         await deleteKeys()
       } catch (error) {
-        if (isOutage(error)) for (const { reject } of clear.blocked.splice(0)) reject(markUnsent(error))
+        if (isOutage(error)) for (const { reject } of groups.splice(0).flat()) reject(markUnsent(error))
         throw error
       } finally {
         // Do both in one tick, so that a new operation can't overtake the blocked ones.
         this.#clears.delete(clear)
-        for (const { start } of clear.blocked) start()
+        for (const { start } of groups.flat()) start()
       }
     }
-    const clear: PendingClear = { store, prefix, blocked: [], finished: run() }
+    const clear: PendingClear = { store, prefix, groups, hasStarted: false, finished: run() }
     this.#clears.add(clear)
     return clear.finished
   }
@@ -93,14 +107,7 @@ export class KeyQueues {
    * of them is a `clear` that fails because of an outage.
    */
   async waitForPending(store: string, prefix: string): Promise<void> {
-    const clears = [...this.#clears].filter(
-      (clear) => clear.store === store && (clear.prefix.startsWith(prefix) || prefix.startsWith(clear.prefix)),
-    )
-    for (const { finished } of clears) {
-      await finished.catch((error: unknown) => {
-        if (isOutage(error)) throw markUnsent(error)
-      })
-    }
+    await waitForClears(this.#findClears(store, prefix))
     await this.#waitForKeys(store, prefix)
   }
 
@@ -113,6 +120,22 @@ export class KeyQueues {
       ),
     ]
     await settledWithin(createRefTimers(this.clock), shutdownTimeoutMs, ends)
+  }
+
+  #findClears(store: string, prefix: string): PendingClear[] {
+    return [...this.#clears].filter(
+      (clear) => clear.store === store && (clear.prefix.startsWith(prefix) || prefix.startsWith(clear.prefix)),
+    )
+  }
+
+  /**
+   * Starts the operations that followed a `clear` call that is merged with a later one, by deleting their keys first.
+   */
+  #startAsIfCleared(store: string, group: readonly BlockedOperation[]): void {
+    // A failed deletion is reported by the operations that share its batch.
+    for (const key of new Set(group.map((each) => each.key)))
+      this.#enqueue(store, key, { kind: 'delete' }).catch(() => undefined)
+    for (const { start } of group) start()
   }
 
   async #waitForKeys(store: string, prefix: string): Promise<void> {
@@ -140,5 +163,14 @@ export class KeyQueues {
     const active = { engine, store, clock: this.clock, limit, queues: new Map<string, KeyQueue>() }
     this.#activeStores.set(store, active)
     return active
+  }
+}
+
+/** Resolves when the clears have finished. Rejects if one of them fails because of an outage. */
+async function waitForClears(clears: readonly PendingClear[]): Promise<void> {
+  for (const { finished } of clears) {
+    await finished.catch((error: unknown) => {
+      if (isOutage(error)) throw markUnsent(error)
+    })
   }
 }

@@ -145,6 +145,18 @@ t.test('clear() runs in call order with the operations on its keys, through any 
   }
 })
 
+t.test('waiting clear() calls share one deletion, and the operations between them still see each one', async (t) => {
+  await using queue = await openQueue('memory:')
+  let deletions = 0
+  const store = withStores(queue, (own) => ({ clear: (range) => (deletions++, own.clear(range)) })).store<number>('s')
+  await Promise.all([store.set('read', 5), store.set('untouched', 5)])
+  const rounds = Array.from({ length: 100 }, () =>
+    Promise.all([store.clear(), store.get('read'), store.update('k', add), store.update('k', add)]),
+  )
+  for (const results of await Promise.all(rounds)) t.strictSame(results, [undefined, undefined, 1, 2])
+  t.strictSame([deletions, await keysOf(store), await store.get('k')], [1, ['k'], 2])
+})
+
 t.test('clear() delays only its own keys, and keys() waits for the delayed writes', async (t) => {
   await using queue = await openQueue('memory:')
   const { promise, resolve } = deferred()
