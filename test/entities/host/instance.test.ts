@@ -235,3 +235,21 @@ long('each queued call retries a failing open hook, with a new signal each time'
   t.match(outcomes.slice(-3), [{ reason: { message: 'not yet' } }, { value: 2_001 }, { value: 2_001 }])
   t.equal(signals.filter(({ aborted }) => aborted).length, 2_000)
 })
+
+t.test("a method that takes most of a move's time limit doesn't cut the close hook short", async (t) => {
+  const cluster = await Cluster.of(
+    ({ index, sleep }) =>
+      defineEntity('slow', {
+        state: () => ({ isSaved: false }),
+        close: async (entity) => void (await sleep(2_000), (entity.state.isSaved = true)),
+        methods: { wait: (_, ms: number) => sleep(ms), read: ({ state }) => [index, state.isSaved] },
+      }),
+    { peers: 1 },
+  )
+  const stubs = keysOf(8).map((key) => cluster.at(0).get(key, { timeout: 60_000 }))
+  const waits = Promise.all(stubs.map((stub) => stub.wait(29_500)))
+  cluster.add()
+  await cluster.until(waits)
+  const results = await cluster.until(Promise.all(stubs.map((stub) => stub.read())))
+  t.strictSame([...new Set(results.filter(([index]) => index === 1).map(([, isSaved]) => isSaved))], [true])
+})
