@@ -47,6 +47,21 @@ for (const [First, Second, keyPrefix, name, count] of [
   })
 }
 
+for (const isFileFirst of [true, false]) {
+  t.test(
+    `a single file can't share the prefix of a FileSync that opens ${isFileFirst ? 'later' : 'first'}`,
+    async (t) => {
+      const [{ peer }, folder, key] = [new Peers().add('a'), await emptyFolder(t), join(await emptyFolder(t), 'key')]
+      writeFileSync(key, '')
+      const open = (isFile: boolean) => (isFile ? new FileInput(peer, key) : new FileSync(peer, folder))
+      await using _first = await open(isFileFirst).ready()
+      await using second = open(!isFileFirst)
+      second.on('error', () => undefined)
+      await t.rejects(second.ready(), { code: 'ERR_OPTION', message: /both use the keyPrefix "file:"/ })
+    },
+  )
+}
+
 t.test('a directory that failed to start releases its prefix', async (t) => {
   const [{ peer }, folder] = [new Peers().add('a'), await emptyFolder(t)]
   writeFileSync(join(folder, 'file'), '')
