@@ -1,17 +1,22 @@
-import { type FileOnDisk, type Permissions, permissionsOnDisk } from './shared-directory.js'
+import type { FileOnDisk, Permissions } from './shared-directory.js'
 import type { DirectoryIdentity } from './directory-identity.js'
-import type { ModeRestriction } from './mode-restriction.js'
+import { restrictedBits } from './mode-restriction.js'
 import { SyncJournal } from './sync-journal.js'
 import { pickAncestry, type FileRecord, type FileVersion, hashContents, pickPermissions, versionOf } from './record.js'
 
 /** The most recently synced version of a file. */
 export interface BaseVersion extends FileVersion {
   /**
-   * The file's permissions on this disk, without its `restriction`. They can differ from the published ones, because
-   * some file systems don't store permissions.
+   * The file's actual permissions on this disk. They can differ from the published ones, because some file systems
+   * don't store permissions.
    */
   readonly onDisk?: Permissions | undefined
-  readonly restriction?: ModeRestriction | undefined
+  /** Whether the contents came from another peer. Only such a file is restricted when its directory modes change. */
+  readonly isCopy?: boolean | undefined
+  /** The mode of this peer's root when the file was synced. It reveals a change made while the peer was down. */
+  readonly rootMode?: number | undefined
+  /** The root's earlier mode, if this version was published because that changed. */
+  readonly oldRootMode?: number | undefined
   /** The identity of the directory that contained the file when it was synced. Stored journals may lack it. */
   readonly home?: DirectoryIdentity | undefined
   /**
@@ -27,11 +32,6 @@ interface JournalEntry extends Partial<Omit<BaseVersion, 'time'>> {
   readonly deletedAt?: number
   /** The version's timestamp, in Unix ms. */
   readonly latest?: number
-  /**
-   * Takes the place of `onDisk` if the file has a restriction. `onDisk` then has the restricted mode, so that a release
-   * that doesn't know about restrictions doesn't publish it as a change.
-   */
-  readonly unrestricted?: Permissions | undefined
 }
 
 /** A placeholder for the hash of a stored entry that lacks one. It never matches a real hash. */
@@ -40,9 +40,12 @@ const unknownHash = '?'
 /** Stores the last synced version of each file in a {@link FileSync}, including deletions. */
 export class BaseVersions {
   readonly journal: SyncJournal<JournalEntry>
+  /** The last synced versions of restricted copies, by hash. Each is kept as long as its file's journal entry. */
+  readonly #restrictedCopies = new Map<string, FileVersion>()
 
   private constructor(journal: SyncJournal<JournalEntry>) {
     this.journal = journal
+    for (const name of this.names) this.#indexIfRestricted(this.get(name))
   }
 
   /** Opens the journal. Rejects with the same errors as {@link SyncJournal.open}. */
@@ -58,10 +61,21 @@ export class BaseVersions {
   get(name: string): BaseVersion | undefined {
     const entry = this.journal.entries.get(name)
     if (!entry) return undefined
-    const { deletedAt, latest = 0, hash = unknownHash, restriction, home, yields } = entry
+    const { deletedAt, latest = 0, hash = unknownHash, onDisk, isCopy, rootMode, oldRootMode, home, yields } = entry
     if (deletedAt !== undefined) return { time: deletedAt, hash: '', home, yields, ...pickAncestry(entry) }
-    const onDisk = entry.unrestricted ?? entry.onDisk
-    return { time: latest, hash, onDisk, restriction, home, yields, ...pickPermissions(entry), ...pickAncestry(entry) }
+    const local = { onDisk, isCopy, rootMode, oldRootMode, home, yields }
+    return { time: latest, hash, ...local, ...pickPermissions(entry), ...pickAncestry(entry) }
+  }
+
+  /** Returns the version of a restricted copy with these contents, even if it has since been deleted or renamed. */
+  findRestrictedCopy(hash: string): FileVersion | undefined {
+    return this.#restrictedCopies.get(hash)
+  }
+
+  #indexIfRestricted(base: BaseVersion | undefined): void {
+    if (!base) return
+    const version = { time: base.time, hash: base.hash, mode: base.mode, folders: base.folders?.slice(0, 1) }
+    if (restrictedBits(base.onDisk?.mode, version)) this.#restrictedCopies.set(base.hash, version)
   }
 
   /**
@@ -80,11 +94,11 @@ export class BaseVersions {
 
   /** Stores a version, or removes the file's entry if `base` is undefined. Never rejects. */
   async set(name: string, base: BaseVersion | undefined): Promise<void> {
+    const old = this.get(name)
+    if (old && base?.hash !== '') this.#restrictedCopies.delete(old.hash || (old.replaced ?? ''))
+    this.#indexIfRestricted(base)
     if (!base) return this.journal.set(name, undefined)
     const { time, hash, ...rest } = base
-    if (hash === '') return this.journal.set(name, { deletedAt: time, ...rest })
-    const { restriction, onDisk } = base
-    const restricted = restriction && { onDisk: permissionsOnDisk(restriction.actual), unrestricted: onDisk }
-    await this.journal.set(name, { latest: time, hash, ...rest, ...restricted })
+    await this.journal.set(name, hash === '' ? { deletedAt: time, ...rest } : { latest: time, hash, ...rest })
   }
 }

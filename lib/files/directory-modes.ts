@@ -39,8 +39,20 @@ export class DirectoryModes {
     this.#knownModes.set(path, { mode: readDirMode(path), by: 'made' })
   }
 
+  /** The root's current mode. */
+  get rootMode(): number {
+    return process.platform === 'win32' ? defaultDirMode : readDirMode(this.#root)
+  }
+
+  /** Whether this peer, rather than the user, gave the root its current mode. */
+  get isRootModeOurs(): boolean {
+    const known = this.#knownModes.get(this.#root)
+    return known?.by === 'made' && known.mode === this.rootMode
+  }
+
   /**
    * Returns the directory modes to publish with a file. `before` holds the modes published with its previous version.
+   * Each peer has its own root, so the root's mode is taken from there.
    */
   getModesToShare(name: string, before: readonly number[] | undefined): number[] {
     if (process.platform === 'win32') return [...(before ?? [])]
@@ -49,8 +61,7 @@ export class DirectoryModes {
       const first = this.#knownModes.get(path) ?? { mode, by: 'found' }
       const { by } = first.mode === mode ? first : ({ by: 'changed' } as const)
       this.#knownModes.set(path, { mode, by })
-      if (before === undefined || by === 'changed') return mode
-      // Each peer has its own root, so the root's mode is propagated only when the user changes it.
+      if (before === undefined || (by === 'changed' && depth > 0)) return mode
       return (before[depth] ?? defaultDirMode) & (by === 'made' || depth === 0 ? defaultDirMode : mode)
     })
   }
@@ -98,7 +109,7 @@ export class DirectoryModes {
 
 function warnTooPermissive(path: string, mode: number): void {
   const cause = `${path} is more widely readable than the sender's directory, so private files get a stricter mode`
-  const otherwise = "if other users need the files, open the sender's directory while it is syncing"
+  const otherwise = "if other users need the files, open the sender's directory"
   const remedy = `run chmod ${mode.toString(8)} on it or, ${otherwise}`
   warnOnce(`open folder ${path}`, `${cause}: ${remedy}`, 'ERR_DENIED')
 }

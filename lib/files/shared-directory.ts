@@ -19,7 +19,7 @@ import { TelepathineError } from '../common/errors.js'
 import { errorCodeOf } from '../common/thrown.js'
 import { DirectoryModes } from './directory-modes.js'
 import { type DirectoryIdentity, identifyParentDir, isSameDirectory } from './directory-identity.js'
-import { type ModeRestriction, toRestriction, unrestrictedMode } from './mode-restriction.js'
+import { type PublishedModes, excludedBits, restrictedBits } from './mode-restriction.js'
 import { fileNameError } from './name.js'
 import { tempPathIn, tempFilePattern, removeTempFile } from './temp-files.js'
 
@@ -56,11 +56,6 @@ export interface FileOnDisk {
 /** The permissions of a file on disk. */
 export type Permissions = Pick<FileOnDisk, 'executable' | 'mode'>
 
-/** The permissions that a file was given, which exclude the effect of its `restriction`. */
-export interface AppliedPermissions extends Permissions {
-  readonly restriction?: ModeRestriction
-}
-
 /**
  * A file's timestamps when it was last read. If they have since changed, the file has been modified and must not be
  * replaced or removed.
@@ -80,13 +75,15 @@ export interface WriteOptions {
   readonly mode?: number | undefined
   /** The modes for the file's ancestor directories. See {@link DirectoryModes.apply}. */
   readonly folders?: { readonly wanted: readonly number[] | undefined; readonly before: readonly number[] | undefined }
-  /** The existing file's restriction. It can be lifted only if `folders` has both the old and the new modes. */
-  readonly restriction?: ModeRestriction | undefined
+  /** The published modes of the existing file. Its restriction is lifted as far as `folders` allows. */
+  readonly previous?: PublishedModes | undefined
+  /** Whether the file's contents were written on this peer, so that a restriction must not remove any permissions. */
+  readonly isOriginal?: boolean
   /**
-   * Called with the new file's actual mtime and its restriction, just before it replaces the old file. Resolve to false
-   * to keep the old file.
+   * Called with the new file's actual mtime just before it replaces the old file. Resolve to false to keep the old
+   * file.
    */
-  readonly mayReplace?: (time: number, restriction: ModeRestriction | undefined) => Promise<boolean>
+  readonly mayReplace?: (time: number) => Promise<boolean>
   /** The old file is replaced only if it is still in this state. */
   readonly expected?: ExpectedFileState
 }
@@ -166,21 +163,28 @@ export class SharedDirectory {
     return stats && Math.round(stats.ctimeMs)
   }
 
+  /** Resolves to a file's permission bits, or undefined if it isn't a regular file. */
+  async getMode(name: string): Promise<number | undefined> {
+    const stats = await this.#lstatIfExists(this.#resolvePath(name))
+    return stats?.isFile() ? stats.mode & 0o777 : undefined
+  }
+
   /** Sets the modification time of a file. */
   async touch(name: string, time: number): Promise<void> {
     await utimes(this.#resolvePath(name), time / 1_000, time / 1_000)
   }
 
   /** Applies the given permissions, and resolves to the file's actual permissions afterwards. */
-  async setPermissions(name: string, options: WriteOptions): Promise<AppliedPermissions> {
-    const { executable, mode, restriction } = options
+  async setPermissions(name: string, options: WriteOptions): Promise<Permissions> {
+    const { executable, mode, folders, isOriginal } = options
     const path = this.#resolvePath(name)
-    const withheld = this.#applyDirModes(name, options)
-    const actual = (await lstat(path)).mode & 0o7777
-    const before = unrestrictedMode(actual, restriction)
-    const intended = mode ?? (executable === undefined ? before : withExecutable(before, executable))
-    if ((intended & ~withheld) !== actual) await chmod(path, writableOnWindows(intended & ~withheld))
-    return appliedPermissions(intended, withheld, (await lstat(path)).mode)
+    const exposed = folders?.wanted ? this.modes.apply(name, folders.wanted, folders.before) : 0
+    const before = (await lstat(path)).mode & 0o7777
+    const kept = mode ?? (await liftRestriction(path, before, options))
+    const intended = mode ?? (executable === undefined ? kept : withExecutable(kept, executable))
+    const wanted = intended & ~(isOriginal ? exposed & ~withExecutable(before, isExecutable(intended)) : exposed)
+    if (wanted !== before) await chmod(path, writableOnWindows(wanted))
+    return permissionsOnDisk((await lstat(path)).mode)
   }
 
   /**
@@ -207,7 +211,7 @@ export class SharedDirectory {
     data: Uint8Array,
     time: number,
     options: WriteOptions = {},
-  ): Promise<AppliedPermissions | undefined> {
+  ): Promise<Permissions | undefined> {
     const oldBytes = this.#fileSizes.get(name) ?? 0
     const totalBytes = this.#totalBytes - oldBytes + data.length
     const { maxFileSize, maxTotalSize } = this.#limits
@@ -215,9 +219,9 @@ export class SharedDirectory {
     if (totalBytes > maxTotalSize) throw tooLargeError('the total of all files', totalBytes, maxTotalSize)
     // Reserve the space before writing, because other files may be written concurrently.
     this.#setSize(name, Math.max(oldBytes, data.length))
-    let permissions: AppliedPermissions | undefined
+    let permissions: Permissions | undefined
     try {
-      const write = (): Promise<AppliedPermissions | undefined> => this.#writeAtomically(name, data, time, options)
+      const write = (): Promise<Permissions | undefined> => this.#writeAtomically(name, data, time, options)
       permissions = await (this.#backups?.retryIfDiskFull(data.length, write) ?? write())
       return permissions
     } finally {
@@ -236,25 +240,22 @@ export class SharedDirectory {
     data: Uint8Array,
     time: number,
     options: WriteOptions,
-  ): Promise<AppliedPermissions | undefined> {
-    const { executable = false, mode, mayReplace, expected } = options
+  ): Promise<Permissions | undefined> {
+    const { executable = false, mode, folders, mayReplace, expected } = options
     const path = this.#resolvePath(name)
     await this.#makeParents(name)
-    const withheld = this.#applyDirModes(name, options)
+    const exposed = folders?.wanted ? this.modes.apply(name, folders.wanted, folders.before) : 0
     const stats = await this.#lstatIfExists(path)
     if (stats?.isDirectory() && !(await removeEmptyTree(path))) throw pathBlockedError(name, 'a directory')
     if (stats && !stats.isFile() && !stats.isDirectory()) throw pathBlockedError(name, 'a link or a device')
     const partial = tempPathIn(dirname(path))
     const old = stats?.isFile() ? stats : undefined
-    const oldMode = old && unrestrictedMode(old.mode & 0o777, options.restriction)
-    const kept = oldMode !== undefined && mode === undefined ? withExecutable(oldMode, executable) : undefined
-    let intended = kept ?? mode ?? defaultFileMode(executable)
-    if (kept === undefined && (intended & withheld) !== 0) intended = await modeAfterUmask(dirname(path), intended)
-    const allowed = writableOnWindows(intended & ~withheld)
-    let applied: AppliedPermissions
+    const kept = old && mode === undefined ? await liftRestriction(path, old.mode & 0o777, options) : undefined
+    const intended = kept === undefined ? (mode ?? defaultFileMode(executable)) : withExecutable(kept, executable)
+    const allowed = writableOnWindows(intended & ~exposed)
+    let written: Stats
     try {
       const file = await createDurableFile(partial, 'wx', allowed)
-      let written: Stats
       try {
         // chown requires privileges, and some file systems don't support chown or chmod.
         if (old) await file.chown(old.uid, old.gid).catch(() => undefined)
@@ -266,8 +267,7 @@ export class SharedDirectory {
       } finally {
         await file.close()
       }
-      applied = appliedPermissions(intended, withheld, written.mode)
-      const isVetoed = mayReplace && !(await mayReplace(Math.round(written.mtimeMs), applied.restriction))
+      const isVetoed = mayReplace && !(await mayReplace(Math.round(written.mtimeMs)))
       if (!isVetoed) await this.#backUp(name, expected, data)
       if (isVetoed || hasChanged(path, expected)) {
         await unlink(partial)
@@ -278,14 +278,7 @@ export class SharedDirectory {
       await unlink(partial).catch(() => undefined)
       throw error
     }
-    return applied
-  }
-
-  /** Applies the modes of a file's directories. Returns the permission bits that the file itself must not have. */
-  #applyDirModes(name: string, { folders, restriction }: WriteOptions): number {
-    const exposed = folders?.wanted ? this.modes.apply(name, folders.wanted, folders.before) : 0
-    const mayLift = folders?.wanted !== undefined && folders.before !== undefined
-    return mayLift || !restriction ? exposed : exposed | (restriction.intended & ~restriction.actual)
+    return permissionsOnDisk(written.mode)
   }
 
   /**
@@ -481,15 +474,19 @@ export function toPublishedMode(mode: number): number {
   return (mode & 0o755) | 0o400
 }
 
-/** Returns a file with the permissions that it would have without `restriction`, or undefined if that is void. */
-export function withoutRestriction(file: FileOnDisk, restriction: ModeRestriction): FileOnDisk | undefined {
-  if (file.mode !== toPublishedMode(restriction.actual)) return undefined
-  return { data: file.data, time: file.time, ...permissionsOnDisk(restriction.intended) }
+function permissionsOnDisk(bits: number): Permissions {
+  const executable = isExecutable(bits)
+  const mode = toPublishedMode(bits)
+  const isRestricted =
+    process.platform !== 'win32' && (mode & defaultFileMode(executable)) !== defaultFileMode(executable)
+  return { ...(executable && { executable }), ...(isRestricted && { mode }) }
 }
 
-function appliedPermissions(intended: number, withheld: number, actual: number): AppliedPermissions {
-  const restriction = toRestriction(intended, withheld, actual)
-  return restriction ? { ...permissionsOnDisk(intended), restriction } : permissionsOnDisk(actual)
+/** Resolves to a file's mode, plus the bits that a restriction cleared and its directories no longer exclude. */
+async function liftRestriction(path: string, mode: number, { previous, folders }: WriteOptions): Promise<number> {
+  if (!folders?.wanted) return mode
+  const lifted = restrictedBits(mode, previous) & ~excludedBits(folders.wanted)
+  return lifted ? mode | (lifted & (await modeAfterUmask(dirname(path), mode | lifted))) : mode
 }
 
 /**
@@ -507,17 +504,8 @@ async function modeAfterUmask(dir: string, mode: number): Promise<number> {
   }
 }
 
-/** Returns the permissions of a file with this mode. */
-export function permissionsOnDisk(bits: number): Permissions {
-  const executable = isExecutable(bits)
-  const mode = toPublishedMode(bits)
-  const isRestricted =
-    process.platform !== 'win32' && (mode & defaultFileMode(executable)) !== defaultFileMode(executable)
-  return { ...(executable && { executable }), ...(isRestricted && { mode }) }
-}
-
 /** Grants execute permission to everyone who can read the file, or removes it from everyone. */
-function withExecutable(mode: number, executable: boolean): number {
+export function withExecutable(mode: number, executable: boolean): number {
   if (isExecutable(mode) === executable) return mode
   return executable ? mode | ((mode & 0o444) >> 2) : mode & ~0o111
 }

@@ -1,4 +1,4 @@
-import { chmodSync, mkdirSync, statSync, writeFileSync } from 'node:fs'
+import { chmodSync, mkdirSync, renameSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { FileInput, FileOutput, FileSync } from '../../lib/files/index.js'
@@ -96,4 +96,190 @@ t.test("a mode that the user gives a restricted copy is synced, and isn't lifted
   chmodSync(from, 0o755)
   await until(() => modeOf(to, 'sub/run') === 0o755)
   t.equal(modeOf(to), 0o400)
+})
+
+/** Returns a directory with the given mode, and functions to start and stop its sync. */
+async function member(t: Test, peers: Peers, name: string, mode: number) {
+  const [dir, { peer }] = [await emptyFolder(t), peers.add(name)]
+  chmodSync(dir, mode)
+  let [sync, stateDirectory]: [FileSync | undefined, string] = [undefined, await emptyFolder(t)]
+  const stop = async () => sync?.close()
+  return {
+    dir,
+    peer,
+    published: () => Buffer.from(peer.get<SharedFile>('file:key')?.data ?? []).toString(),
+    write: (text: string) => writeFileSync(join(dir, 'key'), text),
+    start: async () => void (sync = await new FileSync(peer, dir, { settleMS: 5, stateDirectory }).ready()),
+    stop,
+    loseJournal: async () => void (stateDirectory = await emptyFolder(t)),
+    [Symbol.asyncDispose]: stop,
+  }
+}
+
+/** Syncs a file from a directory with the given mode to one with mode 755. */
+async function members(t: Test, mode: number) {
+  const peers = new Peers()
+  const [a, b] = [await member(t, peers, 'a', mode), await member(t, peers, 'b', 0o755)]
+  a.write('1')
+  await a.start()
+  await b.start()
+  await has(b.dir, '1')
+  return { a, b, peers, [Symbol.asyncDispose]: async () => void (await Promise.all([a.stop(), b.stop()])) }
+}
+
+type Members = Awaited<ReturnType<typeof members>>
+
+t.test("a mirror's mode restricts other copies reversibly, but never the original", options, async (t) => {
+  await using all = await members(t, 0o755)
+  const { a, b } = all
+  await using c = await member(t, all.peers, 'c', 0o755)
+  await c.start()
+  await has(c.dir, '1')
+  chmodSync(b.dir, 0o700)
+  await until(() => modeOf(c.dir) === 0o600)
+  await a.stop()
+  await a.start()
+  t.equal(modeOf(a.dir), 0o644)
+  chmodSync(b.dir, 0o755)
+  await until(() => modeOf(c.dir) === 0o644)
+})
+
+t.test("a mirror's mode can't lift a restriction that another peer asked for", options, async (t) => {
+  await using all = await members(t, 0o700)
+  const { a, b } = all
+  for (const mode of [0o750, 0o700, 0o755]) {
+    await b.stop()
+    chmodSync(b.dir, mode)
+    await b.start()
+  }
+  b.write('2')
+  await has(a.dir, '2')
+  await using c = await member(t, all.peers, 'c', 0o755)
+  await c.start()
+  await has(c.dir, '2')
+  t.equal(modeOf(c.dir), 0o600)
+})
+
+t.test('a root that was made private while its peer was down restricts the copies', options, async (t) => {
+  await using all = await members(t, 0o755)
+  const { a, b } = all
+  await a.stop()
+  chmodSync(a.dir, 0o700)
+  await a.start()
+  await until(() => modeOf(b.dir) === 0o600)
+})
+
+t.test('contents written in a private root are restricted, whoever created the file', options, async (t) => {
+  await using all = await members(t, 0o755)
+  await using c = await member(t, all.peers, 'c', 0o700)
+  await c.start()
+  await has(c.dir, '1')
+  c.write('secret')
+  await has(all.a.dir, 'secret')
+  t.equal(modeOf(all.a.dir), 0o600)
+})
+
+/** Each scenario opens the private root at some point. It resolves to the file's name if it has changed. */
+const scenarios: Record<string, (all: Members, open: () => void) => Promise<string | void>> = {
+  async 'the sender is down'({ a }, open) {
+    await a.stop()
+    open()
+    await a.start()
+  },
+  async 'the sender is down and the copy is edited'({ a, b }, open) {
+    await a.stop()
+    open()
+    b.write('2')
+    await until(() => b.published() === '2')
+    await a.start()
+    await has(a.dir, '2')
+  },
+  async 'the receiver is down and its copy is edited'({ a, b }, open) {
+    await b.stop()
+    b.write('2')
+    open()
+    await until(() => (a.peer.get('file:key') as SharedFile).folders?.[0] === 0o755)
+    await b.start()
+    await has(a.dir, '2')
+  },
+  async 'the receiver has lost its journal'({ b }, open) {
+    await b.stop()
+    await b.loseJournal()
+    await b.start()
+    open()
+  },
+  async 'the receiver has lost its journal and missed an edit'({ a, b }, open) {
+    await b.stop()
+    await b.loseJournal()
+    a.write('2')
+    await until(() => a.published() === '2')
+    await b.start()
+    await has(b.dir, '2')
+    open()
+  },
+  async 'the receiver is down and loses its journal'({ a, b }, open) {
+    await b.stop()
+    await b.loseJournal()
+    open()
+    await until(() => (a.peer.get('file:key') as SharedFile).folders?.[0] === 0o755)
+    await b.start()
+  },
+  async 'the copy has been renamed'({ a, b }, open) {
+    renameSync(join(b.dir, 'key'), join(b.dir, 'new'))
+    await has(a.dir, '1', 'new')
+    if ((b.peer.get('file:new') as SharedFile).folders?.[0] !== 0o700) throw new Error('the new name is public')
+    open()
+    return 'new'
+  },
+}
+
+for (const [when, run] of Object.entries(scenarios)) {
+  t.test(`opening the sender's root lifts the restriction if ${when}`, options, async (t) => {
+    await using all = await members(t, 0o700)
+    const { a, b } = all
+    const name = (await run(all, () => chmodSync(a.dir, 0o755))) ?? 'key'
+    await until(() => modeOf(b.dir, name) === 0o644)
+    t.equal(modeOf(a.dir, name), 0o644)
+  })
+}
+
+t.test('a new private file with the contents of a restricted copy keeps its mode', options, async (t) => {
+  await using all = await members(t, 0o700)
+  const { a, b } = all
+  writeFileSync(join(b.dir, 'own'), '1', { mode: 0o600 })
+  await has(a.dir, '1', 'own')
+  t.equal(modeOf(a.dir, 'own'), 0o600)
+})
+
+t.test("making a restricted copy executable doesn't publish the restriction", options, async (t) => {
+  await using all = await members(t, 0o700)
+  chmodSync(join(all.b.dir, 'key'), 0o700)
+  await until(() => modeOf(all.a.dir) !== 0o644)
+  t.equal(modeOf(all.a.dir), 0o755)
+})
+
+t.test('making a restricted copy readable opens the other copies', options, async (t) => {
+  await using all = await members(t, 0o700)
+  await using c = await member(t, all.peers, 'c', 0o755)
+  await c.start()
+  await has(c.dir, '1')
+  chmodSync(join(all.b.dir, 'key'), 0o644)
+  await until(() => modeOf(c.dir) === 0o644)
+})
+
+t.test("FileOutput lifts a restriction after losing its journal, but keeps the user's own mode", options, async (t) => {
+  const [to, peers] = [await emptyFolder(t), new Peers()]
+  chmodSync(to, 0o755)
+  writeFileSync(join(to, 'own'), '', { mode: 0o600 })
+  const [a, { peer }] = [peers.add('a'), peers.add('b')]
+  const start = async () => new FileOutput(peer, to, { stateDirectory: await emptyFolder(t) }).ready()
+  a.set('file:key', { data: '1', time: 1_000, folders: [0o700] })
+  await (await start()).close()
+  a.set('file:own', { data: '1', time: 1_000, folders: [0o700] })
+  await using _output = await start()
+  for (const name of ['key', 'own']) {
+    a.set(`file:${name}`, { data: '2', time: 2_000, folders: [0o755] })
+    await has(to, '2', name)
+  }
+  t.strictSame([modeOf(to), modeOf(to, 'own')], [0o644, 0o600])
 })
