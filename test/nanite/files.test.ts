@@ -223,6 +223,12 @@ t.test('a file in a private directory gets a private mode on the subscriber', { 
     const wanted = destination === 'open' ? (await stat(path)).mode & 0o644 : 0o600
     t.equal((await stat(join(to, destination))).mode & 0o777, wanted, destination)
   }
+  await writeFile(join(to, 'own'), '', { mode: 0o600 })
+  await agent.broadcast_file('keys/old/key', { destination: 'own' })
+  await chmod(join(from, 'keys'), 0o755)
+  for (const destination of ['below', 'own']) await agent.broadcast_file('keys/old/key', { destination })
+  t.equal((await stat(join(to, 'below'))).mode, (await stat(join(to, 'open'))).mode, 'opening the directory lifts it')
+  t.equal((await stat(join(to, 'own'))).mode & 0o777, 0o600, "the user's own mode is kept")
 })
 
 t.test('a meta value of null arrives as null', async (t) => {
