@@ -1,4 +1,4 @@
-import { mkdir, readdir, realpath, rename, rm } from 'node:fs/promises'
+import { mkdir, readdir, realpath, rename, rm, stat, statfs } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
 import { createDebug } from '../../common/debug.js'
 import { redactedError } from '../../common/arguments.js'
@@ -210,12 +210,26 @@ export async function ensureDirectory(path: string): Promise<string> {
   return realpath(path)
 }
 
+/**
+ * Rejects if there is no room for the lock file. LMDB creates it as a sparse file and writes to it through a memory
+ * map, so a full disk would kill the process with SIGBUS.
+ */
+async function checkRoomForLock(dir: string): Promise<void> {
+  const lock = await stat(join(dir, 'lock.mdb')).catch(() => undefined)
+  if (lock && lock.blocks > 0) return
+  const disk = await statfs(dir).catch(() => undefined)
+  // File systems without a size report 0 for both.
+  if (disk && disk.blocks > 0 && disk.bfree === 0)
+    throw new TelepathineError('ERR_QUEUE', 'the disk is full: free some space, or use another directory')
+}
+
 /** Opens the environment in a directory, or shares it if this process already has it open. */
 export async function openEnvironment(
   dir: string,
   open: () => Database,
   runExclusive: RunExclusive,
 ): Promise<EnvironmentHandle> {
+  await checkRoomForLock(dir)
   await closingEnvironments.get(dir)
   let known = openEnvironments.get(dir)
   const isFirst = known === undefined

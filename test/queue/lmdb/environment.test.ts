@@ -1,4 +1,5 @@
-import { mkdtemp, readdir, realpath, rm } from 'node:fs/promises'
+import fs, { mkdtemp, readdir, realpath, rm } from 'node:fs/promises'
+import { syncBuiltinESMExports } from 'node:module'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import * as lmdb from 'lmdb'
@@ -118,4 +119,20 @@ t.test('write batching resumes after a batch fails to get the write lock in time
   const joined = []
   for (let round = 0; round < 8; round++) joined.push(await add())
   t.ok(joined.includes(true))
+})
+
+t.test('a full disk rejects a new queue before LMDB maps its lock file, but not an existing queue', async (t) => {
+  const folder = await mkdtemp(join(tmpdir(), 'telepathine-queue-'))
+  await (await openQueue(`file:${folder}/old`)).close()
+  const { statfs } = fs
+  Object.assign(fs, { statfs: async () => ({ blocks: 100, bfree: 0 }) })
+  syncBuiltinESMExports()
+  t.teardown(async () => {
+    Object.assign(fs, { statfs })
+    syncBuiltinESMExports()
+    await rm(folder, { recursive: true, force: true })
+  })
+  const openAndClose = async (name: string) => (await openQueue(`file:${folder}/${name}`)).close()
+  await t.rejects(openAndClose('new'), { code: 'ERR_QUEUE', message: /the disk is full/ })
+  await t.resolves(openAndClose('old'))
 })
