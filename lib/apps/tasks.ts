@@ -6,6 +6,8 @@ import { TelepathineError } from '../common/errors.js'
 export interface TaskOptions {
   /** Whether the caller accepts multiple responses. If not, the first response completes the task. */
   readonly streams: boolean
+  /** Whether nobody reads the response. */
+  readonly isPush?: boolean
   /** Aborts when the caller no longer needs the task. */
   readonly signal: AbortSignal
   /** Sends one streamed response to the caller. Rejects if too many responses are unread. */

@@ -116,13 +116,12 @@ t.test("a cancelled stream's messages don't reach a stream that restarts its tim
 })
 
 t.test("an event listener that one task added doesn't respond to a task that emits the event", async (t) => {
-  const { ask, news } = await listening(
+  const { ask } = await listening(
     t,
     `const bus = new (require('events'))()`,
     `if (id === 'a') bus.on('change', () => send('for a')); else bus.emit('change'); send(id)`,
   )
-  t.strictSame([await ask('a'), await ask('b')], ['a', 'b'])
-  await until(() => news.includes('for a'))
+  t.match([await ask('a'), await ask('b'), await ask('c', { streams: true })], ['a', uncertain, uncertain])
 })
 
 t.test("a call fails if it runs an open stream's callback", async (t) => {
@@ -192,3 +191,180 @@ for (const [name, work] of Object.entries({
     }
   })
 }
+
+const rows = 'send(id + 1), send(await sleep(1, id + 2)), send.end()'
+
+for (const [name, leftover] of Object.entries({
+  'a timer': 'setTimeout(() => {}, 600_000)',
+  'a lost race': 'await Promise.race([sleep(1), sleep(600_000)])',
+  'an interval': 'setInterval(() => {}, 100)',
+  'a socket': `require('net').connect(server.address().port, '127.0.0.1')`,
+})) {
+  t.test(`a silent push or call that leaves ${name} doesn't block later tasks`, async (t) => {
+    const server = `const server = require('net').createServer().listen(0, '127.0.0.1')`
+    const { ask } = await listening(t, server, `if (id === 'silent') ${leftover}; else send(id)`)
+    for (const isPush of [true, false]) {
+      void ask('silent', { isPush })
+      t.equal(await ask('a'), 'a')
+    }
+  })
+}
+
+t.test("a synchronous listener's interval doesn't block later tasks", async (t) => {
+  const { ask } = await running(t, `process.on('message', (id) => id ? process.send(id) : setInterval(() => {}, 100))`)
+  void ask(0)
+  t.equal(await ask(1), 1)
+})
+
+t.test("pushes don't wait for each other", async (t) => {
+  const { ask, printed, warnings } = await listening(t, '', 'await sleep(600_000)')
+  for (const id of ['a', 'b', 'c']) void ask(id, { isPush: true })
+  await until(() => printed.length === 3)
+  t.strictSame(warnings, [])
+})
+
+for (const [name, listener] of Object.entries({
+  'a long timer': '(id) => setTimeout(process.send, id * 5_500, id)',
+  'a timer that an async listener set': 'async (id) => void setTimeout(process.send, id * 2_000, id)',
+  "an await on another task's timer": 'async (id) => process.send(await shared.then(() => id))',
+})) {
+  t.test(`a task keeps its turn during ${name}`, async (t) => {
+    const shared = `const shared = require('timers/promises').setTimeout(2_500)`
+    const { ask } = await running(t, `${shared}; process.on('message', ${listener})`)
+    t.strictSame(await Promise.all([ask(1), ask(0)]), [1, 0])
+  })
+}
+
+t.test('once a task has responded after losing its turn, later tasks keep theirs for longer', async (t) => {
+  const { askAll } = await listening(
+    t,
+    `const server = require('net').createServer((socket) => setTimeout(() => socket.end('x'), 1_800))
+    server.listen(0, '127.0.0.1')`,
+    `if (id === 'fast') return send(id)
+    require('net').connect(server.address().port, '127.0.0.1').on('data', () => send(id))`,
+  )
+  t.match(await askAll(['a', 'fast']), [uncertain, 'fast'])
+  t.strictSame(await askAll(['b', 'fast']), ['b', 'fast'])
+})
+
+t.test("a rejection that the app handles doesn't crash it, even if the listener returns the promise", async (t) => {
+  const { ask } = await running(
+    t,
+    `process.on('message', (id) => {
+      const failed = Promise.reject(new Error('handled'))
+      failed.catch(() => setTimeout(process.send, 10, id))
+      return failed
+    })`,
+  )
+  t.equal(await ask('a'), 'a')
+})
+
+t.test('a task can wait for a later task if the process has nothing else to wait for', async (t) => {
+  const { askAll } = await listening(
+    t,
+    '',
+    `send(id === 'a' ? await new Promise((resolve) => waiting.push(resolve)) : (waiting[0]('from b'), id))`,
+  )
+  t.strictSame(await askAll(['a', 'b']), ['from b', 'b'])
+})
+
+for (const [name, work] of Object.entries({
+  'stopped on its signal': `await require('events').once(send.signal, 'abort')`,
+  'is still running': 'await sleep(600_000)',
+})) {
+  t.test(`a stream works after a cancelled task that ${name}`, async (t) => {
+    const { ask, abandon } = await listening(t, '', `if (id === 'a') ${work}; else ${rows}`)
+    await abandon('a')
+    t.strictSame(await ask('b', { streams: true }), ['b1', 'b2'])
+  })
+}
+
+t.test('a stream works after a silent push', async (t) => {
+  const { ask } = await listening(t, '', `if (id !== 'a') ${rows}`)
+  void ask('a', { isPush: true })
+  t.strictSame(await ask('b', { streams: true }), ['b1', 'b2'])
+})
+
+t.test('a lazily created emitter serves every task', async (t) => {
+  const { ask, askAll } = await listening(
+    t,
+    'let bus',
+    `bus ??= new (require('events'))().on('row', (row) => send(row))
+    bus.emit('row', await sleep(1, id))
+    if (id === 'c') bus.emit('row', bus.on === bus.addListener), send.end()`,
+  )
+  t.strictSame(
+    [await askAll(['a', 'b']), await ask('c', { streams: true })],
+    [
+      ['a', 'b'],
+      ['c', true],
+    ],
+  )
+})
+
+t.test('the listener can call forTask() again after an await, but a callback that it queued cannot', async (t) => {
+  const again = await listening(t, '', `send.forTask()(id + 1); await sleep(50); send.forTask()(id + 2)`, {
+    idleMS: 500,
+  })
+  t.strictSame((await again.askAll(['a', 'b'], true)).flat(), ['a1', 'a2', 'b1', 'b2'])
+  const { ask } = await listening(
+    t,
+    '',
+    `send.forTask()
+    if (id === 'b') return waiting.push(() => send.forTask()(id))
+    for (;;) await sleep(1), waiting.shift()?.()`,
+  )
+  const first = ask('a')
+  void ask('b')
+  t.match(await first, uncertain)
+})
+
+t.test("process.send.end() after a reply doesn't fail the stream", async (t) => {
+  const { askAll } = await listening(t, '', 'const reply = send.forTask(); reply(await sleep(50, id)); send.end()')
+  t.strictSame(await askAll(['a', 'b'], true), [['a'], ['b']])
+})
+
+t.test('a call fails if it sends a slow batch while an earlier caller is waiting', async (t) => {
+  const { ask } = await listening(t, '', 'if (waiting.push(id) === 2) for (id of waiting) send(id), await sleep(1_500)')
+  void ask('a')
+  t.match(await ask('b'), uncertain)
+})
+
+t.test("once a call has run an open stream's callback, a stream that does so fails too", async (t) => {
+  const body = `if (id === 'a') waiting.push(id); else waiting.forEach((each) => send(each))
+    send(id), id === 'a' || send.end()`
+  const { ask } = await listening(t, '', body, { idleMS: 0 })
+  void ask('a', { streams: true })
+  t.match([await ask('b'), await ask('c', { streams: true })], [uncertain, uncertain])
+})
+
+for (const streams of [false, true]) {
+  t.test(`with concurrency 1, a ${streams ? 'stream' : 'call'} fails behind a thread's slow result`, async (t) => {
+    const code = `const port = require('worker_threads').parentPort
+      setTimeout(() => port.on('message', (id) => {
+        port.postMessage('progress of ' + id)
+        for (const end = Date.now() + 2_000; Date.now() < end; );
+        port.postMessage('result of ' + id)
+      }), 100)`
+    const thread = `const thread = new (require('worker_threads').Worker)(${JSON.stringify(code)}, { eval: true })
+      thread.on('message', (text) => send(text))`
+    const body = `await sleep(id === 'a' ? 0 : 1_100); thread.postMessage(id)`
+    const { askAll } = await listening(t, thread, body, { concurrency: 1, idleMS: 100 })
+    t.match(await askAll(['a', 'b'], streams), [/progress of a/, uncertain])
+  })
+}
+
+t.test("with concurrency 1, a watchdog timer doesn't let a child's late response reach the next task", async (t) => {
+  const code = `process.on('message', (id) => setTimeout(() => process.send(id), 3_000))`
+  const { ask, abandon } = await listening(
+    t,
+    `const child = require('child_process').spawn(process.execPath, ['-e', ${JSON.stringify(code)}], {
+      stdio: [0, 1, 2, 'ipc'],
+    }).on('message', (id) => send(id))`,
+    `if (id === 'ping') return send(id); setTimeout(() => {}, 600_000); child.send(id)`,
+    { concurrency: 1 },
+  )
+  await ask('ping')
+  await abandon('a')
+  t.equal(await ask('b'), 'b')
+})

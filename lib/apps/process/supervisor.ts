@@ -3,6 +3,7 @@ import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
 import type { Report } from '../../common/warnings.js'
 import { getDispatcherInternals } from '../../work/dispatcher.js'
+import { IncomingCall } from '../../work/server/incoming.js'
 import { currentHandler } from '../../work/server/handler.js'
 import { JobCall } from '../../work/jobs/job-call.js'
 import type { Dispatcher, Handler, Withdraw } from '../../work/index.js'
@@ -414,9 +415,11 @@ export class AppSupervisor {
     const { work } = this.#deps
     const handler: Handler = (input: unknown, call) => {
       const { streams, signal } = call
-      const options = { streams, signal, emit: (value: unknown) => call.emit(value) }
+      const handling = currentHandler()
+      const isPush = handling instanceof IncomingCall && handling.isPush
+      const options = { streams, isPush, signal, emit: (value: unknown) => call.emit(value) }
       // A listener doesn't have to respond to a push, so shutdown can't tell whether it has finished.
-      const context = this.#activeRunner.usesListener ? currentHandler() : undefined
+      const context = this.#activeRunner.usesListener ? handling : undefined
       if (context !== undefined) getDispatcherInternals(work).router.port.shutdown.unconfirmableWork.add(context)
       return this.#runTask(input, options, call instanceof JobCall ? call.delivery.token : undefined)
     }
