@@ -369,6 +369,19 @@ t.test("stop() rejects for a handler's unfinished push, but not for one that a l
   }
 })
 
+t.test('a listener receives every push, even if each leaves a timer and sends nothing', async (t) => {
+  const a = await hosted(t)
+  const work = new Dispatcher(a.peer)
+  const code = `let n = 0
+    process.on('message', (asks) => asks ? process.send(n) : setTimeout(() => {}, 600_000, n++))`
+  await writeFiles(a.folder, { 'apps/zoo/log.cjs': code })
+  a.host.run('zoo/log')
+  await work.waitFor('apps/zoo/log')
+  for (let n = 0; n < 10; n++) await work.push('apps/zoo/log', false)
+  t.equal(await work.request('apps/zoo/log', true), 10)
+  await captureWarnings(() => a.peer.stop({ grace: 0 }))
+})
+
 t.test('running tasks fail when the grace period expires, and a second stop() can shorten that period', async (t) => {
   for (const [options, ...graces] of [
     [{ grace: 1 }, undefined],
