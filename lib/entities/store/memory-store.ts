@@ -80,6 +80,10 @@ export class MemoryEntityStore implements EntityStore {
   readonly #discoveryDone = deferred()
   /** Set once this peer has a queue. The store then only hands off the shards that it has. */
   #importer: StateImporter | undefined
+  /**
+   * Whether states have started to move into another host's queue. They then wait for it, even while it has no host.
+   */
+  #isMovingToQueue = false
   #discoveryTicks = 0
   #lastToken = 0
   #isEnded = false
@@ -149,7 +153,7 @@ export class MemoryEntityStore implements EntityStore {
     this.#isEnded = true
     this.#discoveryDone.resolve()
     const { router, type, placement, addLoss } = this.#deps
-    const hasQueue = this.#importer !== undefined || placement.store !== noQueueStoreId
+    const hasQueue = this.#importer !== undefined || this.#isMovingToQueue || placement.store !== noQueueStoreId
     const hasSuccessor =
       hasQueue || placement.hasOtherHost(router.port.name) || this.#findUnresponsiveHost() !== undefined
     let unsent = 0
@@ -243,6 +247,7 @@ export class MemoryEntityStore implements EntityStore {
     for (const startedAt = clock.now(); states.length > 0 && !this.#isEnded;) {
       const to = placement.getAssignedHost(shard)
       const isQueueInUse = placement.store !== noQueueStoreId
+      this.#isMovingToQueue ||= isQueueInUse
       if (this.#importer !== undefined && (to === name || !isQueueInUse)) {
         if (await this.#importer.import(shard, states)) break
       } else if (to === name) {
@@ -250,7 +255,7 @@ export class MemoryEntityStore implements EntityStore {
         return this.#createShard(shard, states)
       } else if (to !== undefined) {
         if (await this.#transfer(to, shard, ownership.token, states)) break
-      } else if (!isQueueInUse && !placement.has(name) && clock.now() - startedAt >= newHostTimeoutMs) {
+      } else if (!this.#isMovingToQueue && !placement.has(name) && clock.now() - startedAt >= newHostTimeoutMs) {
         this.#reportDroppedStates(states.length)
         break
       }

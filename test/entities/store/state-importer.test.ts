@@ -112,6 +112,21 @@ test('stop() rejects if the queue could not store the states in time', async (t)
   t.match(await cluster.failure(cluster.at(0).stop()), { code: 'ERR_TIMEOUT', message: /handing off 30 states/ })
 })
 
+test('a stopping host waits for the next host with a queue if the first one died during the move', async (t) => {
+  const { cluster, sim, results, addQueueHost } = await inMemory(1)
+  const values = cluster.valuesOf(addQueueHost().peer)
+  const replace = values.replace.bind(values)
+  values.replace = (group, ...rest) => (group.endsWith('/states') ? new Promise(() => {}) : replace(group, ...rest))
+  await sim.run(1_000)
+  sim.crash(1)
+  await sim.run(10_000)
+  const stopped = cluster.at(0).stop({ grace: 20_000 })
+  await sim.run(5_000)
+  addQueueHost()
+  await cluster.until(stopped)
+  t.strictSame(await results(2, 'read'), [1])
+})
+
 test('the queue keeps its own state for a key, and the discarded one causes an error', async (t) => {
   const { cluster, queue, results, addQueueHost } = await inMemory()
   const { states } = getGroupNames('counter')
