@@ -196,7 +196,6 @@ const rows = 'send(id + 1), send(await sleep(1, id + 2)), send.end()'
 
 for (const [name, leftover] of Object.entries({
   'a timer': 'setTimeout(() => {}, 600_000)',
-  'a lost race': 'await Promise.race([sleep(1), sleep(600_000)])',
   'an interval': 'setInterval(() => {}, 100)',
   'a socket': `require('net').connect(server.address().port, '127.0.0.1')`,
 })) {
@@ -216,6 +215,26 @@ t.test("a synchronous listener's interval doesn't block later tasks", async (t) 
   t.equal(await ask(1), 1)
 })
 
+t.test("once a push has used up its turn without responding, later ones don't delay calls", async (t) => {
+  const program = `let hasFired = false
+    process.on('message', (ms) => (ms ? setTimeout(() => (hasFired = true), ms) : process.send(hasFired)))`
+  const { ask } = await running(t, program)
+  for (const ms of [4_900, 900]) {
+    void ask(ms, { isPush: true })
+    t.equal(await ask(0), false)
+  }
+})
+
+t.test("a silent push that leaves a lost race doesn't block later tasks", async (t) => {
+  const { ask } = await listening(
+    t,
+    '',
+    `if (id === 'a') send(id); else await Promise.race([sleep(1), sleep(600_000)])`,
+  )
+  void ask('silent', { isPush: true })
+  t.equal(await ask('a'), 'a')
+})
+
 t.test("pushes don't wait for each other", async (t) => {
   const { ask, printed, warnings } = await listening(t, '', 'await sleep(600_000)')
   for (const id of ['a', 'b', 'c']) void ask(id, { isPush: true })
@@ -226,6 +245,7 @@ t.test("pushes don't wait for each other", async (t) => {
 for (const [name, listener] of Object.entries({
   'a long timer': '(id) => setTimeout(process.send, id * 5_500, id)',
   'a timer that an async listener set': 'async (id) => void setTimeout(process.send, id * 2_000, id)',
+  'an await that outlasts its async listener': 'async (id) => void shared.then(() => process.send(id))',
   "an await on another task's timer": 'async (id) => process.send(await shared.then(() => id))',
 })) {
   t.test(`a task keeps its turn during ${name}`, async (t) => {
