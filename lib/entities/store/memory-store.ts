@@ -80,9 +80,6 @@ export class MemoryEntityStore implements EntityStore {
   readonly #discoveryDone = deferred()
   /** Set once this peer has a queue. The store then only hands off the shards that it has. */
   #importer: StateImporter | undefined
-  /**
-   * Whether states have started to move into another host's queue. They then wait for it, even while it has no host.
-   */
   #isMovingToQueue = false
   #discoveryTicks = 0
   #lastToken = 0
@@ -102,6 +99,11 @@ export class MemoryEntityStore implements EntityStore {
   /** Makes the states of released shards move into this peer's queue, unless the other hosts use a different one. */
   handOffTo(importer: StateImporter): void {
     this.#importer = importer
+  }
+
+  /** Makes the states wait for another host's queue, even while that queue has no host. */
+  waitForQueue(): void {
+    this.#isMovingToQueue = true
   }
 
   start(): void {
@@ -247,7 +249,6 @@ export class MemoryEntityStore implements EntityStore {
     for (const startedAt = clock.now(); states.length > 0 && !this.#isEnded;) {
       const to = placement.getAssignedHost(shard)
       const isQueueInUse = placement.store !== noQueueStoreId
-      this.#isMovingToQueue ||= isQueueInUse
       if (this.#importer !== undefined && (to === name || !isQueueInUse)) {
         if (await this.#importer.import(shard, states)) break
       } else if (to === name) {

@@ -127,6 +127,20 @@ test('a stopping host waits for the next host with a queue if the first one died
   t.strictSame(await results(2, 'read'), [1])
 })
 
+test('a stopping host waits for a queue whose first host left before any entity had closed', async (t) => {
+  const { cluster, sim, results, addQueueHost } = await inMemory(1)
+  const slow = Promise.all(keys.map((key) => cluster.at(0).get(key).add(12_000)))
+  addQueueHost()
+  await sim.run(1_000)
+  sim.crash(1)
+  await cluster.until(slow)
+  const stopped = cluster.at(0).stop({ grace: 20_000 })
+  await sim.run(5_000)
+  addQueueHost()
+  await cluster.until(stopped)
+  t.strictSame(await results(2, 'read'), [2])
+})
+
 test('the queue keeps its own state for a key, and the discarded one causes an error', async (t) => {
   const { cluster, queue, results, addQueueHost } = await inMemory()
   const { states } = getGroupNames('counter')
