@@ -183,18 +183,18 @@ t.test('an unknown dependency is treated as done, with a warning', async (t) => 
   t.match(warned, [/^the after option of "orphan" names the unknown job x{24}, which is treated as done/])
 })
 
-long('enqueue() warns about each canceled dependency whose outcome has just expired', async (t) => {
+long('enqueue() warns about each successful dependency whose outcome has just expired', async (t) => {
   const { crew, sim } = await queuedCrew(1)
   const work = crew.work(0)
-  const cancelled = await enqueueAll(2, () => work.enqueue('charge'))
-  for (const token of cancelled) await crew.value(work.cancel(token))
+  work.serve('charge', () => undefined, { durable: true })
+  const done = await enqueueAll(2, () => work.enqueue('charge'))
   await sim.run(3_700_000)
   const warned = await captureWarnings(() =>
-    Promise.all(cancelled.map((token) => work.enqueue('ship', '', { after: [token] }))),
+    Promise.all(done.map((token) => work.enqueue('ship', '', { after: [token] }))),
   )
   t.match(
     warned,
-    cancelled.map((token) => new RegExp(`unknown job ${token}, which is treated as done for the job [\\w-]{24}`)),
+    done.map((token) => new RegExp(`unknown job ${token}, which is treated as done for the job [\\w-]{24}`)),
   )
 })
 
