@@ -98,7 +98,12 @@ t.test('all rows for finished jobs and locks are deleted after the retention per
   const load = async (): Promise<boolean> => (await round(), (await rowsIn(server.url)) < (count - before) * 100)
   await t.resolves(until(load), 'under load')
   await t.resolves(
-    until(async () => (await rowsIn(server.url)) <= maxRest),
-    'at rest',
+    until(async () => (await rowsIn(server.url)) <= maxRest + count),
+    'at rest, except for the failure of one canceled job per round',
   )
+  const isEmpty = async (): Promise<boolean> => {
+    await sql(server.url, 'update telepathine.failures set due = 0')
+    return (await rowsIn(server.url)) <= maxRest
+  }
+  await t.resolves(until(isEmpty), 'once the failures have expired too')
 })
