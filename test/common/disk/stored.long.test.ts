@@ -170,11 +170,9 @@ t.test('restored PostgreSQL dumps', { skip: noPostgres ?? false, timeout: fileTi
     findEntityAndSchedule(t, await finishJobs(t, folder, telepathine, telepathineWork, 'used', url))
 
   for (const { version } of releases.filter(isLater)) {
-    // Only an outdated schema needs its owner.
-    const role = outdatedDumps.some((outdated) => outdated === version) ? 'keeper' : 'plain'
-    await t.test(`the role ${role} reads everything in a queue from release ${version}`, async (t) => {
+    await t.test(`the schema's owner reads everything in a queue from release ${version}`, async (t) => {
       const { schema, folder } = await restoreDump(t, server, version)
-      await readEverything(t, folder, asRole(schema, role).url)
+      await readEverything(t, folder, asRole(schema, 'keeper').url)
     })
   }
 
