@@ -1,4 +1,4 @@
--- Creates or upgrades the queue telepathine of telepathine; functions: 5.
+-- Creates or upgrades the queue telepathine of telepathine; functions: 6.
 -- Run this as the owner. It is one statement, and a second run changes nothing.
 -- Another role that uses the queue needs these rights, which an upgrade extends to what it adds:
 --   grant usage on schema "telepathine" to <role>;
@@ -18,7 +18,7 @@ begin
 perform pg_advisory_xact_lock(hashtext('telepathine'), hashtext(schema_name));
 if not exists(select from pg_catalog.pg_namespace where nspname = schema_name) then create schema "telepathine"; end if;
 schema_id := (select oid from pg_catalog.pg_namespace where nspname = schema_name);
-if exists(select from pg_catalog.pg_proc where pronamespace = schema_id and proname = 'call_5') then return; end if;
+if exists(select from pg_catalog.pg_proc where pronamespace = schema_id and proname = 'call_6') then return; end if;
 is_new := not exists(select from pg_catalog.pg_class where relnamespace = schema_id and relname = 'format');
 earlier := array(select oid from pg_catalog.pg_class where relnamespace = schema_id union all select oid from pg_catalog.pg_proc where pronamespace = schema_id);
 if not exists(select from pg_catalog.pg_class where relnamespace = schema_id and relname = 'format') then
@@ -153,8 +153,27 @@ if not exists(select from pg_catalog.pg_class where relnamespace = schema_id and
 create table "telepathine".failures (token text collate "C" primary key, due bigint not null) with (autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_threshold = 1000);
 create index failures_due on "telepathine".failures (due);
 end if;
+if not exists(select from pg_catalog.pg_class where relnamespace = schema_id and relname = 'grouped') then
+create table "telepathine".grouped (
+  id bigint primary key,
+  rank smallint not null,
+  state text collate "C" not null,
+  token text collate "C" not null,
+  service bytea not null,
+  grp text collate "C" not null
+) with (autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_threshold = 1000);
+create index grouped_ready on "telepathine".grouped (service, rank, grp, id) where state = 'ready';
+create index grouped_held on "telepathine".grouped (service, grp) where state = 'held';
 
-create function "telepathine".raise_serials_5() returns void language plpgsql security definer set search_path = "telepathine", pg_temp as $$
+create table "telepathine".shares (
+  service bytea primary key,
+  concurrency integer,
+  group_concurrency integer,
+  turns text[]
+) with (fillfactor = 50);
+end if;
+
+create function "telepathine".raise_serials_6() returns void language plpgsql security definer set search_path = "telepathine", pg_temp as $$
 declare
   recent bigint := (select value from counters where name = 'serials');
 begin
@@ -169,9 +188,9 @@ begin
   end;
 end$$;
 
-create function "telepathine".restore_5() returns void language plpgsql as $$
+create function "telepathine".restore_6() returns void language plpgsql as $$
 begin
-  perform raise_serials_5();
+  perform raise_serials_6();
   if exists(select from counters where name = 'serials') and exists(select from format) then return; end if;
   
 insert into "telepathine".format select 1, '1.2.0' where not exists(select from "telepathine".format) on conflict do nothing;
@@ -183,7 +202,7 @@ where name not in (select name from "telepathine".counters) on conflict do nothi
   where not exists(select from counters where name = 'serials') on conflict do nothing;
 end$$;
 
-create function "telepathine".write_blob_5(name text, args jsonb, payload bytea, expiry bigint) returns void language plpgsql as $$
+create function "telepathine".write_blob_6(name text, args jsonb, payload bytea, expiry bigint) returns void language plpgsql as $$
 declare
   pieces integer := coalesce((args->'pieces')::integer, 0);
   kept integer;
@@ -204,12 +223,12 @@ begin
   if kept <> pieces then raise using message = 'the blob ' || name || ' has expired during its upload'; end if;
 end$$;
 
-create function "telepathine".expire_blob_5(name text) returns void language plpgsql as $$
+create function "telepathine".expire_blob_6(name text) returns void language plpgsql as $$
 begin
   update blobs set expires = (id <> name)::integer where id >= name and id < name || '!';
 end$$;
 
-create function "telepathine".sweep_blobs_5(before_ms bigint) returns boolean language plpgsql as $$
+create function "telepathine".sweep_blobs_6(before_ms bigint) returns boolean language plpgsql as $$
 declare
   expired record;
   ids text[] := '{}';
@@ -226,7 +245,7 @@ begin
   return cardinality(ids) = 200 or bytes_left <= 0;
 end$$;
 
-create function "telepathine".put_blob_5(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".put_blob_6(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -240,13 +259,13 @@ as $$
 begin
   if payload is null then
     delete from blobs where id = args->>'id';
-    perform expire_blob_5(args->>'id');
+    perform expire_blob_6(args->>'id');
   else
-    perform write_blob_5(args->>'id', args, payload, (extract(epoch from clock_timestamp()) * 1000)::bigint + (args->'keep')::bigint);
+    perform write_blob_6(args->>'id', args, payload, (extract(epoch from clock_timestamp()) * 1000)::bigint + (args->'keep')::bigint);
   end if;
 end$$;
 
-create function "telepathine".blob_5(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".blob_6(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -271,7 +290,7 @@ begin
   if not found and sent > 0 then return next 'null'; end if;
 end$$;
 
-create function "telepathine".examine_5(job text, is_thorough boolean, out readiness jsonb, out cost integer) returns record language plpgsql as $$
+create function "telepathine".examine_6(job text, is_thorough boolean, out readiness jsonb, out cost integer) returns record language plpgsql as $$
 declare
   link record;
   done text[] := '{}';
@@ -302,11 +321,12 @@ begin
   end if;
 end$$;
 
-create function "telepathine".promote_5(tokens text[], is_due boolean, now_ms bigint) returns setof json language plpgsql as $$
+create function "telepathine".promote_6(tokens text[], is_due boolean, now_ms bigint) returns setof json language plpgsql as $$
 declare
   job record;
   examined record;
   held_until bigint;
+  unused boolean;
   freed text[] := '{}';
   postponed text[] := '{}';
   room integer := 2621;
@@ -316,7 +336,8 @@ begin
       held_until := (select (select expires from jobs where token = predecessor and state || '' in ('failed')
         and expires - now_ms between 1 and 20000) from links where waiter = job.token);
       if held_until is not null then
-        update jobs set state = 'blocked', due = held_until where token = job.token;
+        update jobs set state = 'blocked', due = held_until where token = job.token
+        returning case when rank >= 11 then mirror_6(id, rank, state) end into unused;
         continue;
       end if;
     end if;
@@ -325,13 +346,13 @@ begin
         postponed := array_append(postponed, job.token::text);
         continue;
       end if;
-      examined := examine_5(job.token, is_due);
+      examined := examine_6(job.token, is_due);
       room := room - examined.cost;
       if examined.readiness = '"waits"' then
         if is_due then
           update jobs set state = 'blocked',
             due = least(expires, now_ms + least(greatest(4 * (now_ms - since), 200), 3600000))
-          where token = job.token;
+          where token = job.token returning case when rank >= 11 then mirror_6(id, rank, state) end into unused;
         end if;
         continue;
       end if;
@@ -342,33 +363,34 @@ begin
     update jobs set due = now_ms where token = any(postponed) and due + 0 > now_ms;
     return next '["unswept"]';
   end if;
-  return query with promoted as (update jobs set state = 'ready' where token = any(freed) returning service)
+  return query with promoted as (
+    update jobs set state = 'ready' where token = any(freed) returning service, case when rank >= 11 then mirror_6(id, rank, state) end)
   select json_build_array('ready', service) from promoted group by service;
 end$$;
 
-create function "telepathine".nudge_5(tokens text[]) returns setof json language plpgsql as $$
+create function "telepathine".nudge_6(tokens text[]) returns setof json language plpgsql as $$
 begin
   insert into nudges (id, token, made_by) select nextval('serials'), job, txid_current() from unnest(tokens) job
   where (select true from links where predecessor = job order by waiter limit 1);
   if found then return next '["again"]'; end if;
 end$$;
 
-create function "telepathine".release_5(doomed text[], relieved text[], now_ms bigint) returns setof json language plpgsql as $$
+create function "telepathine".release_6(doomed text[], relieved text[], now_ms bigint) returns setof json language plpgsql as $$
 begin
   if cardinality(doomed) > 0 then
     return query with promoted as (
       update jobs set state = 'ready' where token = any(doomed) and state || '' in ('blocked')
-        and expires is distinct from 9007199254740991 returning service)
+        and expires is distinct from 9007199254740991 returning service, case when rank >= 11 then mirror_6(id, rank, state) end)
     select json_build_array('ready', service) from promoted group by service;
     relieved := relieved || doomed;
   end if;
   if cardinality(relieved) > 0 then
-    return query select * from promote_5(
+    return query select * from promote_6(
       array(select token from jobs where token = any(relieved) and state || '' in ('blocked')), false, now_ms);
   end if;
 end$$;
 
-create function "telepathine".follow_nudges_5(now_ms bigint) returns setof json language plpgsql as $$
+create function "telepathine".follow_nudges_6(now_ms bigint) returns setof json language plpgsql as $$
 declare
   nudge "telepathine".nudges;
   fate text;
@@ -421,11 +443,11 @@ begin
     end if;
   end loop;
   if cardinality(doomed) + cardinality(relieved) > 0 then
-    return query select * from release_5(doomed, relieved, now_ms);
+    return query select * from release_6(doomed, relieved, now_ms);
   end if;
 end$$;
 
-create function "telepathine".forget_5(tokens text[], room integer, now_ms bigint) returns setof json language plpgsql as $$
+create function "telepathine".forget_6(tokens text[], room integer, now_ms bigint) returns setof json language plpgsql as $$
 declare
   job record;
   removed integer;
@@ -474,22 +496,22 @@ begin
   superseded as (delete from failures where token = any(array(select token from gone where state = 'done')))
   delete from losses where id = any(array(select id from gone where attempt > 1 or turn > 1));
   if cardinality(doomed) + cardinality(relieved) > 0 then
-    return query select * from release_5(
+    return query select * from release_6(
       array(select token from jobs where token = any(doomed) for update skip locked),
       array(select token from jobs where token = any(relieved) for update skip locked), now_ms);
   end if;
 end$$;
 
-create function "telepathine".parse_5(list jsonb, now_ms bigint) returns "telepathine".inbox[] language plpgsql as $$
+create function "telepathine".parse_6(list jsonb, now_ms bigint) returns "telepathine".inbox[] language plpgsql as $$
 begin
   return array(
     select (nextval('serials'), token, service, bytes, rank, is_keyed, now_ms + 1 + nullif(delay, 0), predecessors,
-      expires, blob, null)::inbox
+      expires, blob, case when grp is not null then array['=' || grp] end)::inbox
     from jsonb_to_recordset(list) as job(token text, service bytea, bytes bytea, rank smallint, is_keyed boolean,
-      delay bigint, predecessors text[], expires bigint, blob text));
+      delay bigint, predecessors text[], expires bigint, blob text, grp text));
 end$$;
 
-create function "telepathine".unstage_5(out staged "telepathine".inbox[], out has_more boolean) returns record language plpgsql as $$
+create function "telepathine".unstage_6(out staged "telepathine".inbox[], out has_more boolean) returns record language plpgsql as $$
 declare
   job "telepathine".inbox;
   ids bigint[] := '{}';
@@ -506,10 +528,11 @@ begin
   has_more := cardinality(staged) = 1000 or bytes_left <= 0;
 end$$;
 
-create function "telepathine".link_5(job "telepathine".inbox, now_ms bigint) returns setof json language plpgsql as $$
+create function "telepathine".link_6(job "telepathine".inbox, now_ms bigint) returns setof json language plpgsql as $$
 declare
   unknown text;
   must_wait boolean;
+  unused boolean;
 begin
   with fates as materialized (
     select other, case when '!' || other = any(job.staged_predecessors) then 'failed' else coalesce(
@@ -524,21 +547,23 @@ begin
   into unknown, must_wait from fates;
   if unknown is not null then return next json_build_array('orphan', job.token, job.id, job.service, unknown); end if;
   if must_wait and (job.due > now_ms) is not true and (job.expires > now_ms) is not false then
-    update jobs set state = 'blocked', due = least(expires, now_ms + 200) where token = job.token;
+    update jobs set state = 'blocked', due = least(expires, now_ms + 200) where token = job.token
+    returning case when rank >= 11 then mirror_6(id, rank, state) end into unused;
   end if;
 end$$;
 
-create function "telepathine".admit_5(staged "telepathine".inbox[], added "telepathine".inbox[], may_postpone boolean, now_ms bigint) returns setof json language plpgsql as $$
+create function "telepathine".admit_6(staged "telepathine".inbox[], added "telepathine".inbox[], may_postpone boolean, now_ms bigint) returns setof json language plpgsql as $$
 declare
   batch "telepathine".inbox[] := staged || added;
   job "telepathine".inbox;
   expired text[];
   stored bigint[];
+  has_groups boolean;
 begin
   expired := array(select token from jobs where token = any(array(select token from unnest(batch) where is_keyed)) and state || '' in ('done', 'failed') and due + 0 <= now_ms);
   if cardinality(expired) > 0 then
     perform from counters where name = 'sweep' for update;
-    return query select * from forget_5(array(select token from jobs where token = any(expired) and state || '' in ('done', 'failed') and due + 0 <= now_ms),
+    return query select * from forget_6(array(select token from jobs where token = any(expired) and state || '' in ('done', 'failed') and due + 0 <= now_ms),
       case when may_postpone then 2621 else 2147483647 end, now_ms);
     if may_postpone and cardinality(array(select token from jobs where token = any(expired) and state || '' in ('done', 'failed') and due + 0 <= now_ms)) > 0 then
       insert into inbox select * from unnest(staged);
@@ -555,23 +580,28 @@ begin
     from unnest(batch) given
     where not is_keyed or coalesce((select true from jobs where token = given.token),
       (select true from inbox where token = given.token and id + 0 < given.id limit 1)) is null
-    order by token, id on conflict do nothing returning id)
-  select coalesce(array_agg(id), '{}') into stored from inserted;
+    order by token, id on conflict do nothing returning id, rank)
+  select coalesce(array_agg(id), '{}'), bool_or(rank >= 33) into stored, has_groups from inserted;
+  if has_groups then
+    insert into grouped (id, rank, state, token, service, grp)
+    select id, rank, case when due > now_ms then 'delayed' else 'ready' end, token, service, substr(given.staged_predecessors[1], 2)
+    from unnest(batch) given where rank >= 33 and (cardinality(stored) = cardinality(batch) or id = any(stored));
+  end if;
 
   if cardinality(stored) < cardinality(batch) then
     for job in select * from unnest(batch) where id <> all(stored) loop
-      if job.blob is not null then perform expire_blob_5(job.blob); end if;
+      if job.blob is not null then perform expire_blob_6(job.blob); end if;
       return next json_build_array('dropped', job.token, job.id);
     end loop;
   end if;
   for job in select * from unnest(batch) where predecessors is not null and id = any(stored) loop
-    return query select * from link_5(job, now_ms);
+    return query select * from link_6(job, now_ms);
   end loop;
   return query select json_build_array('ready', service) from unnest(batch)
   where cardinality(stored) = cardinality(batch) or id = any(stored) group by service;
 end$$;
 
-create function "telepathine".place_5(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".place_6(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -591,7 +621,7 @@ begin
   return next to_json(concat_ws(' ', server, current_database(), 'jobs'::regclass::oid));
 end$$;
 
-create function "telepathine".stage_5(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".stage_6(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -608,26 +638,26 @@ declare
   unknown text[];
 begin
   if not exists(select from processes where id = (args->>'process')::uuid) then
-    if args->'place' is distinct from (select it::jsonb from place_5(null, null) it) then
+    if args->'place' is distinct from (select it::jsonb from place_6(null, null) it) then
       raise using message = 'client must be connected to the database in which the queue is open, got '
         || current_database();
     end if;
   end if;
-  if payload is not null then perform write_blob_5(args->'jobs'->0->>'blob', args, payload, null); end if;
+  if payload is not null then perform write_blob_6(args->'jobs'->0->>'blob', args, payload, null); end if;
   if (args->'piece' is not null) then return; end if;
-  perform raise_serials_5();
+  perform raise_serials_6();
   if args->'jobs'->0->'id' is not null then
-    job.token := dedupe_5(args->'jobs'->0, true, (extract(epoch from clock_timestamp()) * 1000)::bigint);
+    job.token := dedupe_6(args->'jobs'->0, true, (extract(epoch from clock_timestamp()) * 1000)::bigint);
     insert into nudges (id, token, made_by) values (nextval('serials'), job.token, txid_current());
     return next to_json(job.token);
     return;
   end if;
-  job := (parse_5(args->'jobs', (extract(epoch from clock_timestamp()) * 1000)::bigint))[1];
+  job := (parse_6(args->'jobs', (extract(epoch from clock_timestamp()) * 1000)::bigint))[1];
   if job.is_keyed then
     select * into earlier from jobs where token = job.token;
     if earlier.state = 'failed' and earlier.due > (extract(epoch from clock_timestamp()) * 1000)::bigint then
       return next json_build_array('finished', null, earlier.outcome);
-      if job.blob is not null then perform expire_blob_5(job.blob); end if;
+      if job.blob is not null then perform expire_blob_6(job.blob); end if;
       return;
     elsif earlier.state in ('ready', 'delayed', 'blocked') then
       return next json_build_array('waiting', case when earlier.state = 'delayed' then earlier.due end, earlier.bytes);
@@ -639,7 +669,7 @@ begin
         (select state from jobs where token = other), (select 'failed' from failures where token = other)) as fate
       from unnest(job.predecessors) other)
     select array(select other from fates where fate is distinct from 'done'),
-      array(select case when fate = 'failed' then '!' else '' end || other from fates
+      job.staged_predecessors || array(select case when fate = 'failed' then '!' else '' end || other from fates
         where fate in ('staged', 'failed')),
       array(select other from fates where fate is null)
     into job.predecessors, job.staged_predecessors, unknown;
@@ -648,9 +678,9 @@ begin
   return query select to_json(other) from unnest(unknown) other;
 end$$;
 
-create function "telepathine".dedupe_5(given jsonb, may_wait boolean, now_ms bigint) returns text language plpgsql as $$
+create function "telepathine".dedupe_6(given jsonb, may_wait boolean, now_ms bigint) returns text language plpgsql as $$
 declare
-  job "telepathine".inbox := (parse_5(jsonb_build_array(given), now_ms))[1];
+  job "telepathine".inbox := (parse_6(jsonb_build_array(given), now_ms))[1];
   latest "telepathine".dedupes;
   waiting "telepathine".jobs;
   running text;
@@ -687,11 +717,16 @@ begin
     update jobs set bytes = job.bytes, rank = job.rank, attempt = 1, due = coalesce(job.due, now_ms),
       state = case when job.due is not null then 'delayed' when since is null then 'ready' else 'blocked' end
     where token = job.token;
+    if waiting.rank >= 11 then delete from grouped where id = waiting.id; end if;
     if waiting.turn > 0 then delete from losses where id = waiting.id; end if;
-    if latest.blob is not null then perform expire_blob_5(latest.blob); end if;
+    if latest.blob is not null then perform expire_blob_6(latest.blob); end if;
   else
-    if job.blob is not null then perform expire_blob_5(job.blob); end if;
+    if job.blob is not null then perform expire_blob_6(job.blob); end if;
     return waiting.token;
+  end if;
+  if job.rank >= 33 then
+    insert into grouped (id, rank, state, token, service, grp)
+    select id, rank, state, token, service, substr(job.staged_predecessors[1], 2) from jobs where token = job.token;
   end if;
   update dedupes set token = job.token, earlier = latest.earlier, attempts = (given->'attempts')::integer,
     expires = job.expires, blob = job.blob, due = coalesce(job.due, now_ms) + 60000
@@ -699,7 +734,7 @@ begin
   return job.token;
 end$$;
 
-create function "telepathine".try_insert_ids_5(ids text[]) returns boolean language plpgsql set lock_timeout = '1ms' as $$
+create function "telepathine".try_insert_ids_6(ids text[]) returns boolean language plpgsql set lock_timeout = '1ms' as $$
 begin
   insert into dedupes (id, due) select it, 0 from unnest(ids) it order by it on conflict do nothing;
   return true;
@@ -707,7 +742,7 @@ exception when lock_not_available then
   return false;
 end$$;
 
-create function "telepathine".dedupe_some_5(list jsonb, now_ms bigint) returns setof json language plpgsql as $$
+create function "telepathine".dedupe_some_6(list jsonb, now_ms bigint) returns setof json language plpgsql as $$
 declare
   missing text[] := array(select it->>'id' from jsonb_array_elements(list) it
     where (select true from dedupes where id = it->>'id') is null);
@@ -715,14 +750,14 @@ declare
   kept text;
   timeouts integer := 0;
 begin
-  if cardinality(missing) > 0 and try_insert_ids_5(missing) then missing := '{}'; end if;
+  if cardinality(missing) > 0 and try_insert_ids_6(missing) then missing := '{}'; end if;
   for given in select it, at - 1 as at from jsonb_array_elements(list) with ordinality listed(it, at) loop
     kept := null;
-    if given.it->>'id' = any(missing) and not try_insert_ids_5(array[given.it->>'id']) then
+    if given.it->>'id' = any(missing) and not try_insert_ids_6(array[given.it->>'id']) then
       timeouts := timeouts + 1;
     else
       perform from dedupes where id = given.it->>'id' for update skip locked;
-      if found then kept := dedupe_5(given.it, false, now_ms); end if;
+      if found then kept := dedupe_6(given.it, false, now_ms); end if;
     end if;
     return next json_build_array('deduped', given.at, kept);
     if kept is not null then return next json_build_array('ready', given.it->'service'); end if;
@@ -730,7 +765,7 @@ begin
   end loop;
 end$$;
 
-create function "telepathine".sweep_ids_5(now_ms bigint) returns boolean language plpgsql as $$
+create function "telepathine".sweep_ids_6(now_ms bigint) returns boolean language plpgsql as $$
 declare
   ids text[] := array(select id from dedupes where due <= now_ms order by due limit 1000 for update skip locked);
 begin
@@ -742,7 +777,136 @@ begin
   return cardinality(ids) = 1000;
 end$$;
 
-create function "telepathine".find_head_5(name bytea, inout floors bigint[], out head_rank integer, out head_id bigint, out passed bigint) returns record language plpgsql as $$
+create function "telepathine".mirror_6(job_id bigint, job_rank smallint, job_state text) returns boolean language plpgsql as $$
+begin
+  if job_state in ('done', 'failed') then
+    delete from grouped where id = job_id;
+  else
+    update grouped set rank = job_rank, state = job_state where id = job_id;
+  end if;
+  return found;
+end$$;
+
+create function "telepathine".limits_differ_6(name bytea, share "telepathine".shares) returns boolean language plpgsql as $$
+begin
+  return exists(select from shares where service = name
+    and (concurrency, group_concurrency) is distinct from (share.concurrency, share.group_concurrency));
+end$$;
+
+create function "telepathine".vacancies_6(share "telepathine".shares) returns bigint language plpgsql as $$
+begin
+  if share.concurrency is null then return null; end if;
+  return share.concurrency - (select count(*) from (
+    select from jobs where state = 'held' and service = share.service limit share.concurrency) held);
+end$$;
+
+create function "telepathine".group_vacancies_6(share "telepathine".shares, name text) returns integer language plpgsql as $$
+begin
+  if share.group_concurrency is null or coalesce(name, '') = '' then return 1000; end if;
+  return share.group_concurrency - (select count(*) from (
+    select from grouped where service = share.service and grp = name collate "C" and state = 'held'
+    limit share.group_concurrency) held);
+end$$;
+
+create function "telepathine".has_open_group_6(share "telepathine".shares) returns boolean language plpgsql as $$
+declare
+  at_rank smallint := 0;
+  at_group text collate "C" := '';
+begin
+  loop
+    at_group := (select grp from grouped where service = share.service and state = 'ready' and rank = at_rank
+      and grp > at_group order by grp limit 1);
+    if at_group is null then
+      select rank, grp into at_rank, at_group from grouped where service = share.service and state = 'ready'
+        and rank > at_rank and rank >= 33 order by rank, grp limit 1;
+      if not found then return false; end if;
+    end if;
+    if group_vacancies_6(share, at_group) > 0 then return true; end if;
+  end loop;
+end$$;
+
+create function "telepathine".take_turns_6(name bytea, share "telepathine".shares, allowed bigint, also_claimed text, inout bytes_left integer,
+  out places tid[], out ids bigint[]) returns record language plpgsql as $$
+declare
+  stored_turns text[] := (select turns from shares where service = name);
+  last_turns text[] := coalesce(stored_turns, array_fill(''::text, array[11]));
+  claimed text[] := array[also_claimed];
+  at_rank integer := -1;
+  at_group text collate "C";
+  final_group text collate "C";
+  has_wrapped boolean;
+  is_first_round boolean;
+  after_id bigint;
+  vacant integer;
+  job record;
+  next_groups text[];
+  next_ids bigint[];
+  next_vacancies integer[];
+  revisited integer;
+begin
+  places := '{}';
+  ids := '{}';
+  while cardinality(ids) < allowed and bytes_left > 0 loop
+    at_rank := least(
+      (select rank from jobs where service = name and state = 'ready' and rank > at_rank and rank <= 10
+        order by rank limit 1),
+      (select rank - 33 from grouped where service = name and state = 'ready'
+        and rank > at_rank + 33 order by rank limit 1));
+    exit when at_rank is null;
+    final_group := last_turns[at_rank + 1];
+    at_group := final_group;
+    has_wrapped := false;
+    is_first_round := true;
+    next_groups := '{}';
+    next_ids := '{}';
+    next_vacancies := '{}';
+    revisited := 0;
+    while cardinality(ids) < allowed and bytes_left > 0 loop
+      if is_first_round then
+        at_group := (select grp from grouped where service = name and state = 'ready'
+          and rank = at_rank + 33 and grp > at_group order by grp limit 1);
+        is_first_round := not has_wrapped or (at_group <= final_group) is true;
+        continue when not is_first_round;
+        has_wrapped := has_wrapped or at_group is null;
+        at_group := coalesce(at_group, '');
+        after_id := 0;
+        vacant := group_vacancies_6(share, at_group) - cardinality(array_positions(claimed, at_group));
+      else
+        revisited := revisited + 1;
+        exit when revisited > cardinality(next_groups);
+        at_group := next_groups[revisited];
+        after_id := next_ids[revisited];
+        vacant := next_vacancies[revisited];
+      end if;
+      continue when vacant <= 0;
+      if at_group = '' then
+        select ctid, id, length(bytes) as size into job from jobs
+        where service = name and state = 'ready' and rank = at_rank and id > after_id
+        order by id limit 1 for update skip locked;
+      else
+        select it.* into job from grouped, lateral (select ctid, id, length(bytes) as size from jobs
+          where token = grouped.token and id + 0 = grouped.id and state || '' in ('ready') for update skip locked) it
+        where service = name and state = 'ready' and rank = at_rank + 33
+          and (grp, grouped.id) > (at_group, after_id) and grp <= at_group order by grp, grouped.id limit 1;
+      end if;
+      continue when not found;
+      places := array_append(places, job.ctid);
+      ids := array_append(ids, job.id);
+      bytes_left := bytes_left - job.size;
+      claimed := array_append(claimed, at_group);
+      last_turns[at_rank + 1] := at_group;
+      next_groups := array_append(next_groups, at_group);
+      next_ids := array_append(next_ids, job.id);
+      next_vacancies := array_append(next_vacancies, vacant - 1);
+    end loop;
+  end loop;
+  if last_turns is distinct from stored_turns then
+    insert into shares (service, turns) values (name, last_turns)
+    on conflict (service) do update set turns = excluded.turns;
+  end if;
+end$$;
+
+create function "telepathine".find_head_6(name bytea, inout floors bigint[], out head_rank integer, out head_id bigint, out passed bigint) returns record language plpgsql as $$
 declare
   ready_index oid := 'jobs_ready'::regclass;
   newest bigint;
@@ -767,12 +931,18 @@ begin
   end loop;
 end$$;
 
-create function "telepathine".take_5(me uuid, taker uuid, wants jsonb, has_turn boolean, now_ms bigint) returns setof json language plpgsql as $$
+create function "telepathine".take_6(me uuid, taker uuid, wants jsonb, has_turn boolean, now_ms bigint) returns setof json language plpgsql as $$
 declare
   want record;
   job record;
   head record;
   rule "telepathine".rules;
+  share "telepathine".shares;
+  is_shared boolean;
+  vacant bigint;
+  picked record;
+  picked_ids bigint[];
+  quarantined_group text;
   next_due bigint;
   overdue text[];
   places tid[];
@@ -788,12 +958,16 @@ begin
   overdue := array(select late.token from jsonb_to_recordset(wants) as given(service bytea), lateral (
     select token from jobs where service = given.service and state in ('delayed', 'blocked') and due <= now_ms
     order by due, id limit 1000 for update skip locked) late limit 1000);
-  if cardinality(overdue) > 0 then return query select * from promote_5(overdue, true, now_ms); end if;
+  if cardinality(overdue) > 0 then return query select * from promote_6(overdue, true, now_ms); end if;
 
-  for want in select given.*, quarantined.id is not null as is_quarantining
+  for want in select given.*, quarantined.id is not null as is_quarantining,
+      coalesce(lowest.rank >= 33, false) as has_groups
     from jsonb_to_recordset(wants) as given(at integer, service bytea, count bigint, floors bigint[])
+    left join lateral (select rank from jobs where service = given.service and state = 'ready' and rank >= 11
+      order by rank desc, id desc limit 1) lowest on true
     left join lateral (select rank, id from jobs
-      where has_turn is not false and service = given.service and state = 'ready' and rank >= 11
+      where has_turn is not false and lowest.rank is not null
+        and service = given.service and state = 'ready' and rank between 11 and 32
       order by rank, id limit 1) quarantined on true
     order by quarantined.rank, quarantined.id, given.at
   loop
@@ -808,13 +982,25 @@ begin
         where service = want.service and state in ('delayed', 'blocked') and due > now_ms order by due, id limit 1));
     end if;
     if next_due is not null then return next json_build_array('later', want.at, greatest(next_due - now_ms, 1)); end if;
-    head := find_head_5(want.service, want.floors);
+    head := find_head_6(want.service, want.floors);
     if head.floors is not null then return next json_build_array('floors', want.at, head.floors, head.passed); end if;
     has_quarantined := want.is_quarantining and has_turn is not false;
-    continue when head.head_id is null and not has_quarantined;
+    continue when head.head_id is null and not has_quarantined and not want.has_groups;
 
     select * into rule from rules where service = want.service;
     continue when rule.is_paused;
+    share := null;
+    vacant := null;
+    is_shared := want.has_groups;
+    if rule.service is not null then
+      select * into share from shares where service = want.service;
+      if coalesce(share.concurrency, share.group_concurrency) is not null then
+        is_shared := true;
+        return next json_build_array('limited', want.at);
+        continue when vacancies_6(share) <= 0;
+        continue when head.head_id is null and not has_quarantined and not has_open_group_6(share);
+      end if;
+    end if;
     allowed := least(want.count, rows_left);
     gap := null;
     if rule.per_second is not null then
@@ -835,66 +1021,91 @@ begin
       end if;
       allowed := least(allowed, floor((now_ms - first_start) * least(rule.per_second, 1e9) / 1000) + 1);
     end if;
+    if is_shared then
+      if not pg_try_advisory_xact_lock('shares'::regclass::oid::integer, hashtext(want.service::text)) then
+        return next json_build_array('later', want.at, 5);
+        continue;
+      end if;
+      vacant := vacancies_6(share);
+      continue when vacant <= 0;
+      allowed := least(allowed, vacant);
+    end if;
 
     places := '{}';
+    picked_ids := null;
+    quarantined_group := null;
     if has_quarantined then
-      select ctid, token, length(bytes) as size into job from jobs
-      where service = want.service and state = 'ready' and rank >= 11 and not exists(
-          select from rules where service = want.service and (is_paused or (per_second is not null and gap is null)))
+      select ctid, id, token, length(bytes) as size into job from jobs
+      where service = want.service and state = 'ready' and rank between 11 and 32 and not exists(select from rules where service = want.service
+          and (is_paused or (per_second is not null and gap is null) or limits_differ_6(service, share)))
+        and group_vacancies_6(share, (select grp from grouped where id = jobs.id)) > 0
       order by rank, id limit 1 for update skip locked;
       has_quarantined := found;
     end if;
     if has_quarantined then
       places := array[job.ctid];
+      quarantined_group := (select grp from grouped where id = job.id);
       bytes_left := bytes_left - job.size;
       if has_turn then return next json_build_array('quarantined', job.token); end if;
     end if;
     last_rank := case when want.floors is null then 10 else head.head_rank end;
-    for job in select ctid, length(bytes) as size from jobs
-      where service = want.service and state = 'ready' and (rank, id) >= (head.head_rank, head.head_id)
-        and rank <= last_rank and not exists(
-          select from rules where service = want.service and (is_paused or (per_second is not null and gap is null)))
-      order by rank, id limit allowed - cardinality(places) for update skip locked
-    loop
-      places := array_append(places, job.ctid);
-      bytes_left := bytes_left - job.size;
-      exit when bytes_left <= 0;
-    end loop;
+    if want.has_groups then
+      picked := take_turns_6(want.service, share, allowed - cardinality(places), quarantined_group, bytes_left);
+      if not exists(select from rules where service = want.service
+          and (is_paused or (per_second is not null and gap is null) or limits_differ_6(service, share))) then
+        places := places || picked.places;
+        picked_ids := picked.ids;
+        bytes_left := picked.bytes_left;
+      end if;
+    else
+      for job in select ctid, length(bytes) as size from jobs
+        where service = want.service and state = 'ready' and (rank, id) >= (head.head_rank, head.head_id)
+          and rank <= last_rank and not exists(select from rules where service = want.service
+          and (is_paused or (per_second is not null and gap is null) or limits_differ_6(service, share)))
+        order by rank, id limit allowed - cardinality(places) for update skip locked
+      loop
+        places := array_append(places, job.ctid);
+        bytes_left := bytes_left - job.size;
+        exit when bytes_left <= 0;
+      end loop;
+    end if;
     taken := cardinality(places);
     return query with held as (
       update jobs set state = 'held', holder = taker, turn = turn + 1,
-        is_parked = rank >= 11 and has_turn is true,
-        due = case when rank >= 11 then now_ms else due end
+        is_parked = rank between 11 and 32 and has_turn is true,
+        due = case when rank between 11 and 32 then now_ms else due end
       where ctid = any(places)
-      returning rank, id, token, turn, attempt, is_doubtful, bytes)
+      returning rank, id, token, turn, attempt, is_doubtful, bytes, case when rank >= 11 then mirror_6(id, rank, state) end)
     select json_build_array('job', want.at, token, id, turn, attempt, is_doubtful, gap is not null, bytes)
-    from held order by rank, id;
+    from held order by array_position(picked_ids, id), rank, id;
     rows_left := rows_left - taken;
     if has_quarantined and has_turn then has_turn := false; end if;
     if gap is not null and taken > 0 then
       update rules set last_start = first_start + (taken - 1) * gap, last_taker = me where service = want.service;
     end if;
+    continue when taken = vacant;
     if taken = allowed or bytes_left <= 0 or has_quarantined or (taken > 0 and last_rank < 10) then
       return next json_build_array('later', want.at, greatest(ceil(first_start + taken * gap - now_ms), 0));
     end if;
   end loop;
 end$$;
 
-create function "telepathine".let_go_5(tokens text[]) returns setof json language plpgsql as $$
+create function "telepathine".let_go_6(tokens text[]) returns setof json language plpgsql as $$
 declare
   ended text[];
 begin
   with it as (update jobs set expires = null where token = any(tokens) and state || '' in ('failed') and holder is not null
     returning token) select array_agg(token) into ended from it;
-  if ended is not null then return query select * from nudge_5(ended); end if;
+  if ended is not null then return query select * from nudge_6(ended); end if;
 end$$;
 
-create function "telepathine".change_5(me uuid, changes jsonb, keep bigint, now_ms bigint) returns setof json language plpgsql as $$
+create function "telepathine".change_6(me uuid, changes jsonb, keep bigint, now_ms bigint) returns setof json language plpgsql as $$
 declare
   given record;
   job record;
   answer jsonb;
   settled text[];
+  unused boolean;
   finishes jsonb := (select jsonb_object_agg(it->>'token', it) from jsonb_array_elements(changes) it
     where it->>'kind' = 'finish');
   finished text[] := array(select jsonb_object_keys(finishes));
@@ -903,12 +1114,12 @@ begin
     update jobs set state = case when (finishes->token->'is_success')::boolean then 'done' else 'failed' end,
       outcome = (finishes->token->>'outcome')::bytea, bytes = null, holder = null, due = now_ms + keep
     where token = any(finished) and id + 0 = (finishes->token->'id')::bigint
-      and state || '' in ('held', 'ready', 'delayed', 'blocked') returning token)
+      and state || '' in ('held', 'ready', 'delayed', 'blocked') returning token, case when rank >= 11 then mirror_6(id, rank, state) end)
   select coalesce(array_agg(token), '{}') into settled from ended;
   if cardinality(settled) < cardinality(finished) then
     return query select json_build_array('answer', token, 'dead') from jobs
     where token = any(finished) and id + 0 = (finishes->token->'id')::bigint and state || '' in ('dead');
-    return query select * from let_go_5(finished);
+    return query select * from let_go_6(finished);
   end if;
 
   if cardinality(finished) = jsonb_array_length(changes) then changes := '[]'; end if;
@@ -919,14 +1130,16 @@ begin
     select state, service into job from jobs where token = given.token and id + 0 = given.id and turn = given.turn
       and holder = coalesce(given.holder, me) and state || '' in ('held', 'ready') for update;
     if not found then
-      if given.kind in ('bury', 'requeue') then return query select * from let_go_5(array[given.token]); end if;
+      if given.kind in ('bury', 'requeue') then return query select * from let_go_6(array[given.token]); end if;
       continue;
     elsif given.kind = 'bury' then
-      update jobs set state = 'dead', outcome = given.outcome, holder = null where token = given.token;
+      update jobs set state = 'dead', outcome = given.outcome, holder = null where token = given.token
+      returning case when rank >= 11 then mirror_6(id, rank, state) end into unused;
       settled := array_append(settled, given.token);
     elsif given.kind = 'requeue' then
       update jobs set state = case when given.delay > 0 then 'delayed' else 'ready' end, holder = null,
-        due = now_ms + 1 + given.delay, attempt = given.attempt where token = given.token;
+        due = now_ms + 1 + given.delay, attempt = given.attempt where token = given.token
+      returning case when rank >= 11 then mirror_6(id, rank, state) end into unused;
       return next json_build_array('ready', job.service);
     elsif job.state <> 'held' then
       continue;
@@ -937,19 +1150,20 @@ begin
         where service = job.service and (is_paused or (per_second is not null and not given.is_paced)));
       if found then return next json_build_array('answer', given.token, 'ready'); end if;
     else
-      answer := case when given.kind = 'check' then (examine_5(given.token, true)).readiness else '"ready"' end;
+      answer := case when given.kind = 'check' then (examine_6(given.token, true)).readiness else '"ready"' end;
       if answer = '"waits"' then
-        update jobs set state = 'blocked', holder = null, due = now_ms + 200 where token = given.token;
+        update jobs set state = 'blocked', holder = null, due = now_ms + 200 where token = given.token
+        returning case when rank >= 11 then mirror_6(id, rank, state) end into unused;
         return next json_build_array('ready', job.service);
       end if;
       return next json_build_array('answer', given.token, answer);
     end if;
   end loop;
   return query select json_build_array('settled', token) from unnest(settled) token;
-  return query select * from nudge_5(settled);
+  return query select * from nudge_6(settled);
 end$$;
 
-create function "telepathine".reconcile_5(lowest uuid, highest uuid, known text[]) returns setof json language plpgsql as $$
+create function "telepathine".reconcile_6(lowest uuid, highest uuid, known text[]) returns setof json language plpgsql as $$
 declare
   strays text[] := array((select token from jobs where holder between lowest and highest and state = 'held'
     limit cardinality(known) + 10000) except select unnest(known));
@@ -958,7 +1172,7 @@ begin
     update jobs set state = 'ready', holder = null where token = any(array(
       select token from jobs where token = any(strays) and state || '' in ('held')
         and holder between lowest and highest for update skip locked))
-    returning service)
+    returning service, case when rank >= 11 then mirror_6(id, rank, state) end)
   select json_build_array('ready', service) from freed group by service;
   return query select json_build_array('cancelled', token, id) from jobs
   where token = any(known) and state || '' in ('failed') and holder is not null;
@@ -968,7 +1182,7 @@ begin
   end if;
 end$$;
 
-create function "telepathine".renew_5(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".renew_6(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -984,10 +1198,10 @@ begin
   values ((args->>'process')::uuid, array(select jsonb_array_elements_text(args->'peers')), (extract(epoch from clock_timestamp()) * 1000)::bigint + 10000)
   on conflict (id) do update
   set expires = excluded.expires, peers = case when args->'peers' is null then old.peers else excluded.peers end;
-  perform restore_5();
+  perform restore_6();
 end$$;
 
-create function "telepathine".evict_5(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".evict_6(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1013,7 +1227,7 @@ begin
   if not found and exists(select from processes where id = gone) then return; end if;
   held := array(select token from jobs where holder between gone and (left(gone::text, -4) || 'ffff')::uuid and state = 'held' limit most);
   select coalesce(array_agg(token), '{}'), array_agg(id) filter (where is_lost),
-    (array_agg(id order by due desc) filter (where is_lost and rank >= 11))[1]
+    (array_agg(id order by due desc) filter (where is_lost and rank between 11 and 32))[1]
   into tokens, lost, last_begun from (
     select token, id, due, rank, why <> 'closed' and not is_parked as is_lost from jobs
     where token = any(held) and state || '' in ('held') order by token for update) locked;
@@ -1023,7 +1237,7 @@ begin
       rank = case when id = any(lost) and (select true from losses where losses.id = jobs.id)
         then mod(rank, 11) + 11 * case when id = last_begun then 1 else 2 end
         else rank end
-    where token = any(tokens) returning service)
+    where token = any(tokens) returning service, case when rank >= 11 then mirror_6(id, rank, state) end)
   select json_build_array('ready', service) from freed group by service;
   insert into losses select unnest(lost) on conflict do nothing;
   requests := array(select id from locks where process = gone and id > coalesce((args->'from')::bigint, 0)
@@ -1043,7 +1257,7 @@ begin
   end if;
 end$$;
 
-create function "telepathine".peers_5(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".peers_6(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1058,7 +1272,7 @@ begin
   return query select to_json(peer) from processes, unnest(peers) peer where expires > (extract(epoch from clock_timestamp()) * 1000)::bigint group by peer;
 end$$;
 
-create function "telepathine".sweep_5(now_ms bigint) returns setof json language plpgsql as $$
+create function "telepathine".sweep_6(now_ms bigint) returns setof json language plpgsql as $$
 declare
   expired text[];
   overdue text[];
@@ -1069,22 +1283,22 @@ begin
   update counters set value = nextval('serials') where name = 'serials' and value < nextval('serials') - 1000;
   expired := array(select token from jobs where state in ('done', 'failed') and due <= now_ms - 1500
     order by due limit 2000 for update skip locked);
-  if cardinality(expired) > 0 then return query select * from forget_5(expired, 2621, now_ms); end if;
+  if cardinality(expired) > 0 then return query select * from forget_6(expired, 2621, now_ms); end if;
   delete from failures where token = any(array(select token from failures where due <= now_ms
     order by due limit 2000));
   if found then return next '["unswept"]'; end if;
-  has_blobs := sweep_blobs_5(now_ms - 2 * 1500);
-  if sweep_items_5(now_ms) then return next '["unswept"]'; end if;
-  if sweep_ids_5(now_ms) then return next '["unswept"]'; end if;
+  has_blobs := sweep_blobs_6(now_ms - 2 * 1500);
+  if sweep_items_6(now_ms) then return next '["unswept"]'; end if;
+  if sweep_ids_6(now_ms) then return next '["unswept"]'; end if;
   overdue := array(select token from jobs where state in ('delayed', 'blocked') and due <= now_ms
     order by due limit 1000 for update skip locked);
-  if cardinality(overdue) > 0 then return query select * from promote_5(overdue, true, now_ms); end if;
+  if cardinality(overdue) > 0 then return query select * from promote_6(overdue, true, now_ms); end if;
   if cardinality(expired) = 2000 or has_blobs or cardinality(overdue) = 1000 then
     return next '["unswept"]';
   end if;
 end$$;
 
-create function "telepathine".lock_5(me uuid, ended bigint[], tried jsonb, now_ms bigint) returns setof json language plpgsql as $$
+create function "telepathine".lock_6(me uuid, ended bigint[], tried jsonb, now_ms bigint) returns setof json language plpgsql as $$
 declare
   request record;
   head "telepathine".locks;
@@ -1128,7 +1342,7 @@ begin
   end loop;
 end$$;
 
-create function "telepathine".step_5(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".step_6(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1176,40 +1390,40 @@ begin
       (select true from inbox order by id limit 1) is not null,
       (select true from nudges order by id limit 1) is not null
     into is_intact, is_leased, may_have_staged, may_have_nudges;
-    if is_look or is_intact is not true then perform restore_5(); end if;
-    if (is_look and not (args->'is_renewed' is not null)) or not is_leased then perform from renew_5(args, null); end if;
+    if is_look or is_intact is not true then perform restore_6(); end if;
+    if (is_look and not (args->'is_renewed' is not null)) or not is_leased then perform from renew_6(args, null); end if;
   end if;
   now_ms := (extract(epoch from clock_timestamp()) * 1000)::bigint;
 
   if may_have_staged then
-    unstaged := unstage_5();
+    unstaged := unstage_6();
     staged := unstaged.staged;
     if unstaged.has_more then return next '["again"]'; end if;
   end if;
   if args->'jobs'->0 is not null then
-    added := parse_5(args->'jobs', now_ms);
+    added := parse_6(args->'jobs', now_ms);
     return next json_build_array('added', added[1].id);
   end if;
   if cardinality(staged) + cardinality(added) > 0 then
-    return query select * from admit_5(staged, added, (args->'may_postpone' is not null) or cardinality(added) = 0, now_ms);
+    return query select * from admit_6(staged, added, (args->'may_postpone' is not null) or cardinality(added) = 0, now_ms);
   end if;
   if (args->'changes' is not null) then
-    return query select * from change_5(me, args->'changes', (args->'keep')::bigint, now_ms);
+    return query select * from change_6(me, args->'changes', (args->'keep')::bigint, now_ms);
   end if;
-  if (args->'deduped' is not null) then return query select * from dedupe_some_5(args->'deduped', now_ms); end if;
+  if (args->'deduped' is not null) then return query select * from dedupe_some_6(args->'deduped', now_ms); end if;
 
   if is_look then
-    return query select * from reconcile_5(coalesce((args->'compared'->>0)::uuid, me),
+    return query select * from reconcile_6(coalesce((args->'compared'->>0)::uuid, me),
       coalesce((args->'compared'->>1)::uuid, me), array(select jsonb_array_elements_text(args->'held')));
     return query select json_build_array('lease', id, expires - now_ms) from processes
     where expires < now_ms + 2000 and pg_postmaster_start_time() < now() - interval '10000 ms';
     return query select json_build_array('lease', process, 0) from fences
     where (select true from processes where id = process) is null;
   end if;
-  if (args->'sweeps' is not null) then return query select * from sweep_5(now_ms); end if;
-  if may_have_nudges then return query select * from follow_nudges_5(now_ms); end if;
+  if (args->'sweeps' is not null) then return query select * from sweep_6(now_ms); end if;
+  if may_have_nudges then return query select * from follow_nudges_6(now_ms); end if;
   if (args->'wants' is not null) then
-    return query select * from take_5(me, coalesce((args->>'taker')::uuid, me), args->'wants',
+    return query select * from take_6(me, coalesce((args->>'taker')::uuid, me), args->'wants',
       (args->'has_turn')::boolean, now_ms);
   end if;
 
@@ -1233,11 +1447,11 @@ begin
     where (select true from locks where process = me and id = request) is null;
   end if;
   if cardinality(ended) > 0 or (args->'tried_locks' is not null) then
-    return query select * from lock_5(me, ended, args->'tried_locks', now_ms);
+    return query select * from lock_6(me, ended, args->'tried_locks', now_ms);
   end if;
 end$$;
 
-create function "telepathine".has_5(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".has_6(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1253,7 +1467,7 @@ begin
   where coalesce((select true from jobs where token = job), (select true from inbox where token = job limit 1));
 end$$;
 
-create function "telepathine".unstage_tokens_5(tokens text[]) returns "telepathine".inbox[] language plpgsql as $$
+create function "telepathine".unstage_tokens_6(tokens text[]) returns "telepathine".inbox[] language plpgsql as $$
 declare
   staged "telepathine".inbox[];
 begin
@@ -1262,7 +1476,7 @@ begin
   return staged;
 end$$;
 
-create function "telepathine".abort_5(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".abort_6(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1277,23 +1491,25 @@ declare
   now_ms bigint := (extract(epoch from clock_timestamp()) * 1000)::bigint;
   staged "telepathine".inbox[];
   job "telepathine".jobs;
+  unused boolean;
 begin
-  perform restore_5();
-  staged := unstage_tokens_5(array[args->>'token']);
-  if staged is not null then return query select * from admit_5(staged, '{}', false, now_ms); end if;
+  perform restore_6();
+  staged := unstage_tokens_6(array[args->>'token']);
+  if staged is not null then return query select * from admit_6(staged, '{}', false, now_ms); end if;
   select * into job from jobs where token = args->>'token' for update;
   if not found or job.state in ('done', 'failed') or (job.state = 'dead') <> (args->'is_dead')::boolean then
     return;
   end if;
   update jobs set state = 'failed', outcome = payload, bytes = null, due = now_ms + (args->'keep')::bigint,
     expires = case when job.state = 'held' then now_ms + 10000 end
-  where token = job.token;
+  where token = job.token returning case when rank >= 11 then mirror_6(id, rank, state) end into unused;
+  if job.state = 'held' then return next json_build_array('ready', job.service); end if;
   return next json_build_array('aborted', job.bytes, job.holder is not null, args->'at');
   return next json_build_array('settled', job.token);
-  return query select * from nudge_5(array[job.token]);
+  return query select * from nudge_6(array[job.token]);
 end$$;
 
-create function "telepathine".abort_some_5(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".abort_some_6(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1317,10 +1533,10 @@ begin
     select it || jsonb_build_object('at', at)
     from (select *, sum(size) over (order by at) - size as earlier from sized) summed
     where earlier < 1048576 order by it->>'token' collate "C", at);
-  perform restore_5();
-  staged := unstage_tokens_5(array(select it->>'token' from unnest(chosen) it));
+  perform restore_6();
+  staged := unstage_tokens_6(array(select it->>'token' from unnest(chosen) it));
   if staged is not null then
-    return query select * from admit_5(staged, '{}', true, (extract(epoch from clock_timestamp()) * 1000)::bigint);
+    return query select * from admit_6(staged, '{}', true, (extract(epoch from clock_timestamp()) * 1000)::bigint);
     if exists(select from inbox where id = staged[1].id) then return; end if;
   end if;
   foreach given in array chosen loop
@@ -1332,11 +1548,11 @@ begin
         continue;
       end if;
     end if;
-    return query select * from abort_5(given, (given->>'outcome')::bytea);
+    return query select * from abort_6(given, (given->>'outcome')::bytea);
   end loop;
 end$$;
 
-create function "telepathine".revive_5(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".revive_6(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1351,18 +1567,20 @@ begin
   perform from jobs where token = args->>'token' for update skip locked;
   return query with revived as (
     update jobs set state = 'ready', attempt = 1, outcome = null, rank = mod(rank, 11)
-    where token = args->>'token' and state || '' in ('dead') returning id, service),
+      + case when rank >= 11 and (select true from grouped where grouped.id = jobs.id)
+        then 33 else 0 end
+    where token = args->>'token' and state || '' in ('dead') returning id, service, case when rank >= 11 then mirror_6(id, rank, state) end),
   forgotten as (delete from losses where id = (select id from revived))
   select json_build_array('ready', service) from revived;
   if not found then return; end if;
-  return query select * from promote_5(array(select token from jobs
+  return query select * from promote_6(array(select token from jobs
     where token = any(array_append(array(select waiter::text from links where predecessor = args->>'token'
         order by waiter limit 1000), args->>'token'))
       and state || '' in ('ready') and since is not null and expires is distinct from 9007199254740991
     for update skip locked), true, (extract(epoch from clock_timestamp()) * 1000)::bigint);
 end$$;
 
-create function "telepathine".rules_5(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".rules_6(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1375,12 +1593,13 @@ set enable_incremental_sort = off
 as $$
 begin
   return query select case when (args->'is_paged' is not null) and row_number() over (order by service) > 10000
-    then json_build_object('next', args || jsonb_build_object('from', service)) else json_build_array(service, is_paused, per_second) end
+    then json_build_object('next', args || jsonb_build_object('from', service)) else json_build_array(service, is_paused, per_second,
+      (select json_build_array(concurrency, group_concurrency) from shares where shares.service = rules.service)) end
   from rules where service >= coalesce((args->>'from')::bytea, '')
   order by service limit case when (args->'is_paged' is not null) then 10001 end;
 end$$;
 
-create function "telepathine".set_rule_5(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".set_rule_6(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1399,11 +1618,20 @@ begin
   on conflict (service) do update set
     is_paused = case when (args->'is_paused' is not null) then excluded.is_paused else old.is_paused end,
     per_second = case when (args->'per_second' is not null) then excluded.per_second else old.per_second end;
-  delete from rules where service = name and not is_paused and per_second is null;
+  if (args->'concurrency' is not null) or (args->'group_concurrency' is not null) then
+    insert into shares as old (service, concurrency, group_concurrency)
+    values (name, (args->>'concurrency')::integer, (args->>'group_concurrency')::integer)
+    on conflict (service) do update set
+      concurrency = case when (args->'concurrency' is not null) then excluded.concurrency else old.concurrency end,
+      group_concurrency = case when (args->'group_concurrency' is not null) then excluded.group_concurrency
+        else old.group_concurrency end;
+  end if;
+  delete from rules where service = name and not is_paused and per_second is null
+    and not exists(select from shares where service = name and coalesce(concurrency, group_concurrency) is not null);
   return next json_build_array('ready', name);
 end$$;
 
-create function "telepathine".refund_5(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".refund_6(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1419,7 +1647,7 @@ begin
   where service = (args->>'service')::bytea and last_taker = (args->>'process')::uuid and per_second is not null;
 end$$;
 
-create function "telepathine".empty_inbox_5(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".empty_inbox_6(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1431,12 +1659,12 @@ set enable_sort = off
 set enable_incremental_sort = off
 as $$
 declare
-  staged "telepathine".inbox[] := (unstage_5()).staged;
+  staged "telepathine".inbox[] := (unstage_6()).staged;
 begin
-  if cardinality(staged) > 0 then return query select * from admit_5(staged, '{}', true, (extract(epoch from clock_timestamp()) * 1000)::bigint); end if;
+  if cardinality(staged) > 0 then return query select * from admit_6(staged, '{}', true, (extract(epoch from clock_timestamp()) * 1000)::bigint); end if;
 end$$;
 
-create function "telepathine".depths_5(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".depths_6(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1456,7 +1684,7 @@ declare
   held_up_to uuid := (select holder from jobs where state = 'held' and holder > held_above and (args->'is_paged' is not null)
     order by holder offset 9999 limit 1);
 begin
-  if not (args->'is_paged' is not null) then perform from empty_inbox_5(null, null); end if;
+  if not (args->'is_paged' is not null) then perform from empty_inbox_6(null, null); end if;
   return query with
   ready as materialized (select service, rank, id from jobs where state = 'ready' and (service, rank, id) > ((from_all->'ready'->>0)::bytea, (from_all->'ready'->>1)::smallint, (from_all->'ready'->>2)::bigint)
     order by service, rank, id limit most),
@@ -1483,7 +1711,7 @@ begin
   union all select json_build_object('next', args || jsonb_build_object('from', positions)) from rest where positions <> '{}';
 end$$;
 
-create function "telepathine".list_5(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".list_6(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1506,7 +1734,7 @@ declare
   sent integer := 0;
   bytes_left integer := 1048576;
 begin
-  if not (args->'is_paged' is not null) then perform from empty_inbox_5(null, null); end if;
+  if not (args->'is_paged' is not null) then perform from empty_inbox_6(null, null); end if;
   case args->>'state'
   when 'waiting' then
     open listed for select json_build_array(token, bytes, rank || '-' || id, attempt) as it,
@@ -1549,7 +1777,7 @@ begin
   end if;
 end$$;
 
-create function "telepathine".read_5(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".read_6(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1573,7 +1801,7 @@ begin
   end loop;
 end$$;
 
-create function "telepathine".read_group_5(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".read_group_6(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1602,7 +1830,7 @@ begin
   end loop;
 end$$;
 
-create function "telepathine".replace_5(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".replace_6(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1618,7 +1846,7 @@ declare
   next_revision bigint;
   removed_records integer := 0;
 begin
-  perform restore_5();
+  perform restore_6();
   for given in select * from jsonb_to_recordset(args) as replacement(at integer, grp bytea, key bytea, revision bigint,
     bytes bytea, jobs jsonb) order by grp, key, at
   loop
@@ -1637,7 +1865,7 @@ begin
       where grp = given.grp and key = given.key and revision = given.revision returning revision into next_revision;
       continue when not found;
     end if;
-    if given.jobs is not null then insert into inbox select * from unnest(parse_5(given.jobs, (extract(epoch from clock_timestamp()) * 1000)::bigint)); end if;
+    if given.jobs is not null then insert into inbox select * from unnest(parse_6(given.jobs, (extract(epoch from clock_timestamp()) * 1000)::bigint)); end if;
     return next json_build_array(given.at, next_revision);
   end loop;
   if removed_records > 0 then
@@ -1645,7 +1873,7 @@ begin
   end if;
 end$$;
 
-create function "telepathine".record_changes_5(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".record_changes_6(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1680,7 +1908,7 @@ begin
   if next_key is not null then return next json_build_object('next', args || jsonb_build_object('from', next_key, 'new_mark', mark)); end if;
 end$$;
 
-create function "telepathine".use_items_5(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".use_items_6(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1749,7 +1977,7 @@ begin
   end loop;
 end$$;
 
-create function "telepathine".page_items_5(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".page_items_6(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1789,7 +2017,7 @@ begin
   return next json_build_array(next_key, listed);
 end$$;
 
-create function "telepathine".sweep_items_5(now_ms bigint) returns boolean language plpgsql as $$
+create function "telepathine".sweep_items_6(now_ms bigint) returns boolean language plpgsql as $$
 declare
   stored record;
   room integer := 2000;
@@ -1806,7 +2034,7 @@ begin
   return false;
 end$$;
 
-create function "telepathine".block_refusal_5() returns text language plpgsql as $$
+create function "telepathine".block_refusal_6() returns text language plpgsql as $$
 declare
   refusal text;
 begin
@@ -1814,7 +2042,7 @@ begin
   return refusal;
 end$$;
 
-create or replace procedure "telepathine".enqueue_5(args text, payload bytea, inout it text) language plpgsql as $$
+create or replace procedure "telepathine".enqueue_6(args text, payload bytea, inout it text) language plpgsql as $$
 declare
   refusal text;
   given jsonb := args;
@@ -1822,18 +2050,18 @@ declare
 begin
   begin commit; exception when invalid_transaction_termination then refusal := sqlerrm; end;
   if deduped is null then
-    select json_build_object('isInTransaction', refusal = "telepathine".block_refusal_5(),
+    select json_build_object('isInTransaction', refusal = "telepathine".block_refusal_6(),
       'unknown', coalesce(json_agg(r) filter (where json_typeof(r) = 'string'), '[]'),
       'earlier', json_agg(r) filter (where json_typeof(r) = 'array') -> 0)
-    into it from "telepathine".stage_5(given, payload) r;
+    into it from "telepathine".stage_6(given, payload) r;
   else
     insert into "telepathine".dedupes as old (id, due) values (deduped, 0) on conflict (id) do update set due = old.due;
-    it := json_build_object('isInTransaction', refusal = "telepathine".block_refusal_5(),
-      'unknown', '[]'::json, 'token', (select * from "telepathine".stage_5(given, payload)));
+    it := json_build_object('isInTransaction', refusal = "telepathine".block_refusal_6(),
+      'unknown', '[]'::json, 'token', (select * from "telepathine".stage_6(given, payload)));
   end if;
 end$$;
 
-create or replace procedure "telepathine".call_5(name text, args text, payload bytea, inout it text) language plpgsql as $$
+create or replace procedure "telepathine".call_6(name text, args text, payload bytea, inout it text) language plpgsql as $$
 declare
   unused text;
 begin
@@ -1842,30 +2070,30 @@ begin
     set transaction isolation level read committed;
   end if;
   case name
-  when 'use_items' then select string_agg(r::text, ',') into it from "telepathine".use_items_5(args::jsonb, payload) r;
-  when 'step' then select string_agg(r::text, ',') into it from "telepathine".step_5(args::jsonb, payload) r;
-  when 'put_blob' then select string_agg(r::text, ',') into it from "telepathine".put_blob_5(args::jsonb, payload) r;
-  when 'blob' then select string_agg(r::text, ',') into it from "telepathine".blob_5(args::jsonb, payload) r;
-  when 'place' then select string_agg(r::text, ',') into it from "telepathine".place_5(args::jsonb, payload) r;
-  when 'stage' then select string_agg(r::text, ',') into it from "telepathine".stage_5(args::jsonb, payload) r;
-  when 'renew' then select string_agg(r::text, ',') into it from "telepathine".renew_5(args::jsonb, payload) r;
-  when 'evict' then select string_agg(r::text, ',') into it from "telepathine".evict_5(args::jsonb, payload) r;
-  when 'peers' then select string_agg(r::text, ',') into it from "telepathine".peers_5(args::jsonb, payload) r;
-  when 'has' then select string_agg(r::text, ',') into it from "telepathine".has_5(args::jsonb, payload) r;
-  when 'abort' then select string_agg(r::text, ',') into it from "telepathine".abort_5(args::jsonb, payload) r;
-  when 'abort_some' then select string_agg(r::text, ',') into it from "telepathine".abort_some_5(args::jsonb, payload) r;
-  when 'revive' then select string_agg(r::text, ',') into it from "telepathine".revive_5(args::jsonb, payload) r;
-  when 'rules' then select string_agg(r::text, ',') into it from "telepathine".rules_5(args::jsonb, payload) r;
-  when 'set_rule' then select string_agg(r::text, ',') into it from "telepathine".set_rule_5(args::jsonb, payload) r;
-  when 'refund' then select string_agg(r::text, ',') into it from "telepathine".refund_5(args::jsonb, payload) r;
-  when 'empty_inbox' then select string_agg(r::text, ',') into it from "telepathine".empty_inbox_5(args::jsonb, payload) r;
-  when 'depths' then select string_agg(r::text, ',') into it from "telepathine".depths_5(args::jsonb, payload) r;
-  when 'list' then select string_agg(r::text, ',') into it from "telepathine".list_5(args::jsonb, payload) r;
-  when 'read' then select string_agg(r::text, ',') into it from "telepathine".read_5(args::jsonb, payload) r;
-  when 'read_group' then select string_agg(r::text, ',') into it from "telepathine".read_group_5(args::jsonb, payload) r;
-  when 'replace' then select string_agg(r::text, ',') into it from "telepathine".replace_5(args::jsonb, payload) r;
-  when 'record_changes' then select string_agg(r::text, ',') into it from "telepathine".record_changes_5(args::jsonb, payload) r;
-  when 'page_items' then select string_agg(r::text, ',') into it from "telepathine".page_items_5(args::jsonb, payload) r;
+  when 'use_items' then select string_agg(r::text, ',') into it from "telepathine".use_items_6(args::jsonb, payload) r;
+  when 'step' then select string_agg(r::text, ',') into it from "telepathine".step_6(args::jsonb, payload) r;
+  when 'put_blob' then select string_agg(r::text, ',') into it from "telepathine".put_blob_6(args::jsonb, payload) r;
+  when 'blob' then select string_agg(r::text, ',') into it from "telepathine".blob_6(args::jsonb, payload) r;
+  when 'place' then select string_agg(r::text, ',') into it from "telepathine".place_6(args::jsonb, payload) r;
+  when 'stage' then select string_agg(r::text, ',') into it from "telepathine".stage_6(args::jsonb, payload) r;
+  when 'renew' then select string_agg(r::text, ',') into it from "telepathine".renew_6(args::jsonb, payload) r;
+  when 'evict' then select string_agg(r::text, ',') into it from "telepathine".evict_6(args::jsonb, payload) r;
+  when 'peers' then select string_agg(r::text, ',') into it from "telepathine".peers_6(args::jsonb, payload) r;
+  when 'has' then select string_agg(r::text, ',') into it from "telepathine".has_6(args::jsonb, payload) r;
+  when 'abort' then select string_agg(r::text, ',') into it from "telepathine".abort_6(args::jsonb, payload) r;
+  when 'abort_some' then select string_agg(r::text, ',') into it from "telepathine".abort_some_6(args::jsonb, payload) r;
+  when 'revive' then select string_agg(r::text, ',') into it from "telepathine".revive_6(args::jsonb, payload) r;
+  when 'rules' then select string_agg(r::text, ',') into it from "telepathine".rules_6(args::jsonb, payload) r;
+  when 'set_rule' then select string_agg(r::text, ',') into it from "telepathine".set_rule_6(args::jsonb, payload) r;
+  when 'refund' then select string_agg(r::text, ',') into it from "telepathine".refund_6(args::jsonb, payload) r;
+  when 'empty_inbox' then select string_agg(r::text, ',') into it from "telepathine".empty_inbox_6(args::jsonb, payload) r;
+  when 'depths' then select string_agg(r::text, ',') into it from "telepathine".depths_6(args::jsonb, payload) r;
+  when 'list' then select string_agg(r::text, ',') into it from "telepathine".list_6(args::jsonb, payload) r;
+  when 'read' then select string_agg(r::text, ',') into it from "telepathine".read_6(args::jsonb, payload) r;
+  when 'read_group' then select string_agg(r::text, ',') into it from "telepathine".read_group_6(args::jsonb, payload) r;
+  when 'replace' then select string_agg(r::text, ',') into it from "telepathine".replace_6(args::jsonb, payload) r;
+  when 'record_changes' then select string_agg(r::text, ',') into it from "telepathine".record_changes_6(args::jsonb, payload) r;
+  when 'page_items' then select string_agg(r::text, ',') into it from "telepathine".page_items_6(args::jsonb, payload) r;
   end case;
   unused := set_config('client_min_messages', 'warning', true);
   commit;
@@ -1881,14 +2109,14 @@ declare
 begin
   begin commit; exception when invalid_transaction_termination then refusal := sqlerrm; end;
   if deduped is null then
-    select json_build_object('isInTransaction', refusal = "telepathine".block_refusal_5(),
+    select json_build_object('isInTransaction', refusal = "telepathine".block_refusal_6(),
       'unknown', coalesce(json_agg(r) filter (where json_typeof(r) = 'string'), '[]'),
       'earlier', json_agg(r) filter (where json_typeof(r) = 'array') -> 0)
-    into it from "telepathine".stage_5(given, payload) r;
+    into it from "telepathine".stage_6(given, payload) r;
   else
     insert into "telepathine".dedupes as old (id, due) values (deduped, 0) on conflict (id) do update set due = old.due;
-    it := json_build_object('isInTransaction', refusal = "telepathine".block_refusal_5(),
-      'unknown', '[]'::json, 'token', (select * from "telepathine".stage_5(given, payload)));
+    it := json_build_object('isInTransaction', refusal = "telepathine".block_refusal_6(),
+      'unknown', '[]'::json, 'token', (select * from "telepathine".stage_6(given, payload)));
   end if;
 end$$;
 
@@ -1901,30 +2129,30 @@ begin
     set transaction isolation level read committed;
   end if;
   case name
-  when 'use_items' then select string_agg(r::text, ',') into it from "telepathine".use_items_5(args::jsonb, payload) r;
-  when 'step' then select string_agg(r::text, ',') into it from "telepathine".step_5(args::jsonb, payload) r;
-  when 'put_blob' then select string_agg(r::text, ',') into it from "telepathine".put_blob_5(args::jsonb, payload) r;
-  when 'blob' then select string_agg(r::text, ',') into it from "telepathine".blob_5(args::jsonb, payload) r;
-  when 'place' then select string_agg(r::text, ',') into it from "telepathine".place_5(args::jsonb, payload) r;
-  when 'stage' then select string_agg(r::text, ',') into it from "telepathine".stage_5(args::jsonb, payload) r;
-  when 'renew' then select string_agg(r::text, ',') into it from "telepathine".renew_5(args::jsonb, payload) r;
-  when 'evict' then select string_agg(r::text, ',') into it from "telepathine".evict_5(args::jsonb, payload) r;
-  when 'peers' then select string_agg(r::text, ',') into it from "telepathine".peers_5(args::jsonb, payload) r;
-  when 'has' then select string_agg(r::text, ',') into it from "telepathine".has_5(args::jsonb, payload) r;
-  when 'abort' then select string_agg(r::text, ',') into it from "telepathine".abort_5(args::jsonb, payload) r;
-  when 'abort_some' then select string_agg(r::text, ',') into it from "telepathine".abort_some_5(args::jsonb, payload) r;
-  when 'revive' then select string_agg(r::text, ',') into it from "telepathine".revive_5(args::jsonb, payload) r;
-  when 'rules' then select string_agg(r::text, ',') into it from "telepathine".rules_5(args::jsonb, payload) r;
-  when 'set_rule' then select string_agg(r::text, ',') into it from "telepathine".set_rule_5(args::jsonb, payload) r;
-  when 'refund' then select string_agg(r::text, ',') into it from "telepathine".refund_5(args::jsonb, payload) r;
-  when 'empty_inbox' then select string_agg(r::text, ',') into it from "telepathine".empty_inbox_5(args::jsonb, payload) r;
-  when 'depths' then select string_agg(r::text, ',') into it from "telepathine".depths_5(args::jsonb, payload) r;
-  when 'list' then select string_agg(r::text, ',') into it from "telepathine".list_5(args::jsonb, payload) r;
-  when 'read' then select string_agg(r::text, ',') into it from "telepathine".read_5(args::jsonb, payload) r;
-  when 'read_group' then select string_agg(r::text, ',') into it from "telepathine".read_group_5(args::jsonb, payload) r;
-  when 'replace' then select string_agg(r::text, ',') into it from "telepathine".replace_5(args::jsonb, payload) r;
-  when 'record_changes' then select string_agg(r::text, ',') into it from "telepathine".record_changes_5(args::jsonb, payload) r;
-  when 'page_items' then select string_agg(r::text, ',') into it from "telepathine".page_items_5(args::jsonb, payload) r;
+  when 'use_items' then select string_agg(r::text, ',') into it from "telepathine".use_items_6(args::jsonb, payload) r;
+  when 'step' then select string_agg(r::text, ',') into it from "telepathine".step_6(args::jsonb, payload) r;
+  when 'put_blob' then select string_agg(r::text, ',') into it from "telepathine".put_blob_6(args::jsonb, payload) r;
+  when 'blob' then select string_agg(r::text, ',') into it from "telepathine".blob_6(args::jsonb, payload) r;
+  when 'place' then select string_agg(r::text, ',') into it from "telepathine".place_6(args::jsonb, payload) r;
+  when 'stage' then select string_agg(r::text, ',') into it from "telepathine".stage_6(args::jsonb, payload) r;
+  when 'renew' then select string_agg(r::text, ',') into it from "telepathine".renew_6(args::jsonb, payload) r;
+  when 'evict' then select string_agg(r::text, ',') into it from "telepathine".evict_6(args::jsonb, payload) r;
+  when 'peers' then select string_agg(r::text, ',') into it from "telepathine".peers_6(args::jsonb, payload) r;
+  when 'has' then select string_agg(r::text, ',') into it from "telepathine".has_6(args::jsonb, payload) r;
+  when 'abort' then select string_agg(r::text, ',') into it from "telepathine".abort_6(args::jsonb, payload) r;
+  when 'abort_some' then select string_agg(r::text, ',') into it from "telepathine".abort_some_6(args::jsonb, payload) r;
+  when 'revive' then select string_agg(r::text, ',') into it from "telepathine".revive_6(args::jsonb, payload) r;
+  when 'rules' then select string_agg(r::text, ',') into it from "telepathine".rules_6(args::jsonb, payload) r;
+  when 'set_rule' then select string_agg(r::text, ',') into it from "telepathine".set_rule_6(args::jsonb, payload) r;
+  when 'refund' then select string_agg(r::text, ',') into it from "telepathine".refund_6(args::jsonb, payload) r;
+  when 'empty_inbox' then select string_agg(r::text, ',') into it from "telepathine".empty_inbox_6(args::jsonb, payload) r;
+  when 'depths' then select string_agg(r::text, ',') into it from "telepathine".depths_6(args::jsonb, payload) r;
+  when 'list' then select string_agg(r::text, ',') into it from "telepathine".list_6(args::jsonb, payload) r;
+  when 'read' then select string_agg(r::text, ',') into it from "telepathine".read_6(args::jsonb, payload) r;
+  when 'read_group' then select string_agg(r::text, ',') into it from "telepathine".read_group_6(args::jsonb, payload) r;
+  when 'replace' then select string_agg(r::text, ',') into it from "telepathine".replace_6(args::jsonb, payload) r;
+  when 'record_changes' then select string_agg(r::text, ',') into it from "telepathine".record_changes_6(args::jsonb, payload) r;
+  when 'page_items' then select string_agg(r::text, ',') into it from "telepathine".page_items_6(args::jsonb, payload) r;
   end case;
   unused := set_config('client_min_messages', 'warning', true);
   commit;
@@ -1933,7 +2161,7 @@ begin
 end$$;
 
 create or replace function "telepathine".place_2(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".place_5(args, payload)$$;
+as $$select * from "telepathine".place_6(args, payload)$$;
 create or replace procedure "telepathine".enqueue_3(args text, payload bytea, inout it text) language plpgsql as $$
 declare
   refusal text;
@@ -1942,14 +2170,14 @@ declare
 begin
   begin commit; exception when invalid_transaction_termination then refusal := sqlerrm; end;
   if deduped is null then
-    select json_build_object('isInTransaction', refusal = "telepathine".block_refusal_5(),
+    select json_build_object('isInTransaction', refusal = "telepathine".block_refusal_6(),
       'unknown', coalesce(json_agg(r) filter (where json_typeof(r) = 'string'), '[]'),
       'earlier', json_agg(r) filter (where json_typeof(r) = 'array') -> 0)
-    into it from "telepathine".stage_5(given, payload) r;
+    into it from "telepathine".stage_6(given, payload) r;
   else
     insert into "telepathine".dedupes as old (id, due) values (deduped, 0) on conflict (id) do update set due = old.due;
-    it := json_build_object('isInTransaction', refusal = "telepathine".block_refusal_5(),
-      'unknown', '[]'::json, 'token', (select * from "telepathine".stage_5(given, payload)));
+    it := json_build_object('isInTransaction', refusal = "telepathine".block_refusal_6(),
+      'unknown', '[]'::json, 'token', (select * from "telepathine".stage_6(given, payload)));
   end if;
 end$$;
 
@@ -1962,30 +2190,30 @@ begin
     set transaction isolation level read committed;
   end if;
   case name
-  when 'use_items' then select string_agg(r::text, ',') into it from "telepathine".use_items_5(args::jsonb, payload) r;
-  when 'step' then select string_agg(r::text, ',') into it from "telepathine".step_5(args::jsonb, payload) r;
-  when 'put_blob' then select string_agg(r::text, ',') into it from "telepathine".put_blob_5(args::jsonb, payload) r;
-  when 'blob' then select string_agg(r::text, ',') into it from "telepathine".blob_5(args::jsonb, payload) r;
-  when 'place' then select string_agg(r::text, ',') into it from "telepathine".place_5(args::jsonb, payload) r;
-  when 'stage' then select string_agg(r::text, ',') into it from "telepathine".stage_5(args::jsonb, payload) r;
-  when 'renew' then select string_agg(r::text, ',') into it from "telepathine".renew_5(args::jsonb, payload) r;
-  when 'evict' then select string_agg(r::text, ',') into it from "telepathine".evict_5(args::jsonb, payload) r;
-  when 'peers' then select string_agg(r::text, ',') into it from "telepathine".peers_5(args::jsonb, payload) r;
-  when 'has' then select string_agg(r::text, ',') into it from "telepathine".has_5(args::jsonb, payload) r;
-  when 'abort' then select string_agg(r::text, ',') into it from "telepathine".abort_5(args::jsonb, payload) r;
-  when 'abort_some' then select string_agg(r::text, ',') into it from "telepathine".abort_some_5(args::jsonb, payload) r;
-  when 'revive' then select string_agg(r::text, ',') into it from "telepathine".revive_5(args::jsonb, payload) r;
-  when 'rules' then select string_agg(r::text, ',') into it from "telepathine".rules_5(args::jsonb, payload) r;
-  when 'set_rule' then select string_agg(r::text, ',') into it from "telepathine".set_rule_5(args::jsonb, payload) r;
-  when 'refund' then select string_agg(r::text, ',') into it from "telepathine".refund_5(args::jsonb, payload) r;
-  when 'empty_inbox' then select string_agg(r::text, ',') into it from "telepathine".empty_inbox_5(args::jsonb, payload) r;
-  when 'depths' then select string_agg(r::text, ',') into it from "telepathine".depths_5(args::jsonb, payload) r;
-  when 'list' then select string_agg(r::text, ',') into it from "telepathine".list_5(args::jsonb, payload) r;
-  when 'read' then select string_agg(r::text, ',') into it from "telepathine".read_5(args::jsonb, payload) r;
-  when 'read_group' then select string_agg(r::text, ',') into it from "telepathine".read_group_5(args::jsonb, payload) r;
-  when 'replace' then select string_agg(r::text, ',') into it from "telepathine".replace_5(args::jsonb, payload) r;
-  when 'record_changes' then select string_agg(r::text, ',') into it from "telepathine".record_changes_5(args::jsonb, payload) r;
-  when 'page_items' then select string_agg(r::text, ',') into it from "telepathine".page_items_5(args::jsonb, payload) r;
+  when 'use_items' then select string_agg(r::text, ',') into it from "telepathine".use_items_6(args::jsonb, payload) r;
+  when 'step' then select string_agg(r::text, ',') into it from "telepathine".step_6(args::jsonb, payload) r;
+  when 'put_blob' then select string_agg(r::text, ',') into it from "telepathine".put_blob_6(args::jsonb, payload) r;
+  when 'blob' then select string_agg(r::text, ',') into it from "telepathine".blob_6(args::jsonb, payload) r;
+  when 'place' then select string_agg(r::text, ',') into it from "telepathine".place_6(args::jsonb, payload) r;
+  when 'stage' then select string_agg(r::text, ',') into it from "telepathine".stage_6(args::jsonb, payload) r;
+  when 'renew' then select string_agg(r::text, ',') into it from "telepathine".renew_6(args::jsonb, payload) r;
+  when 'evict' then select string_agg(r::text, ',') into it from "telepathine".evict_6(args::jsonb, payload) r;
+  when 'peers' then select string_agg(r::text, ',') into it from "telepathine".peers_6(args::jsonb, payload) r;
+  when 'has' then select string_agg(r::text, ',') into it from "telepathine".has_6(args::jsonb, payload) r;
+  when 'abort' then select string_agg(r::text, ',') into it from "telepathine".abort_6(args::jsonb, payload) r;
+  when 'abort_some' then select string_agg(r::text, ',') into it from "telepathine".abort_some_6(args::jsonb, payload) r;
+  when 'revive' then select string_agg(r::text, ',') into it from "telepathine".revive_6(args::jsonb, payload) r;
+  when 'rules' then select string_agg(r::text, ',') into it from "telepathine".rules_6(args::jsonb, payload) r;
+  when 'set_rule' then select string_agg(r::text, ',') into it from "telepathine".set_rule_6(args::jsonb, payload) r;
+  when 'refund' then select string_agg(r::text, ',') into it from "telepathine".refund_6(args::jsonb, payload) r;
+  when 'empty_inbox' then select string_agg(r::text, ',') into it from "telepathine".empty_inbox_6(args::jsonb, payload) r;
+  when 'depths' then select string_agg(r::text, ',') into it from "telepathine".depths_6(args::jsonb, payload) r;
+  when 'list' then select string_agg(r::text, ',') into it from "telepathine".list_6(args::jsonb, payload) r;
+  when 'read' then select string_agg(r::text, ',') into it from "telepathine".read_6(args::jsonb, payload) r;
+  when 'read_group' then select string_agg(r::text, ',') into it from "telepathine".read_group_6(args::jsonb, payload) r;
+  when 'replace' then select string_agg(r::text, ',') into it from "telepathine".replace_6(args::jsonb, payload) r;
+  when 'record_changes' then select string_agg(r::text, ',') into it from "telepathine".record_changes_6(args::jsonb, payload) r;
+  when 'page_items' then select string_agg(r::text, ',') into it from "telepathine".page_items_6(args::jsonb, payload) r;
   end case;
   unused := set_config('client_min_messages', 'warning', true);
   commit;
@@ -1994,7 +2222,7 @@ begin
 end$$;
 
 create or replace function "telepathine".place_3(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".place_5(args, payload)$$;
+as $$select * from "telepathine".place_6(args, payload)$$;
 create or replace procedure "telepathine".enqueue_4(args text, payload bytea, inout it text) language plpgsql as $$
 declare
   refusal text;
@@ -2003,14 +2231,14 @@ declare
 begin
   begin commit; exception when invalid_transaction_termination then refusal := sqlerrm; end;
   if deduped is null then
-    select json_build_object('isInTransaction', refusal = "telepathine".block_refusal_5(),
+    select json_build_object('isInTransaction', refusal = "telepathine".block_refusal_6(),
       'unknown', coalesce(json_agg(r) filter (where json_typeof(r) = 'string'), '[]'),
       'earlier', json_agg(r) filter (where json_typeof(r) = 'array') -> 0)
-    into it from "telepathine".stage_5(given, payload) r;
+    into it from "telepathine".stage_6(given, payload) r;
   else
     insert into "telepathine".dedupes as old (id, due) values (deduped, 0) on conflict (id) do update set due = old.due;
-    it := json_build_object('isInTransaction', refusal = "telepathine".block_refusal_5(),
-      'unknown', '[]'::json, 'token', (select * from "telepathine".stage_5(given, payload)));
+    it := json_build_object('isInTransaction', refusal = "telepathine".block_refusal_6(),
+      'unknown', '[]'::json, 'token', (select * from "telepathine".stage_6(given, payload)));
   end if;
 end$$;
 
@@ -2023,30 +2251,30 @@ begin
     set transaction isolation level read committed;
   end if;
   case name
-  when 'use_items' then select string_agg(r::text, ',') into it from "telepathine".use_items_5(args::jsonb, payload) r;
-  when 'step' then select string_agg(r::text, ',') into it from "telepathine".step_5(args::jsonb, payload) r;
-  when 'put_blob' then select string_agg(r::text, ',') into it from "telepathine".put_blob_5(args::jsonb, payload) r;
-  when 'blob' then select string_agg(r::text, ',') into it from "telepathine".blob_5(args::jsonb, payload) r;
-  when 'place' then select string_agg(r::text, ',') into it from "telepathine".place_5(args::jsonb, payload) r;
-  when 'stage' then select string_agg(r::text, ',') into it from "telepathine".stage_5(args::jsonb, payload) r;
-  when 'renew' then select string_agg(r::text, ',') into it from "telepathine".renew_5(args::jsonb, payload) r;
-  when 'evict' then select string_agg(r::text, ',') into it from "telepathine".evict_5(args::jsonb, payload) r;
-  when 'peers' then select string_agg(r::text, ',') into it from "telepathine".peers_5(args::jsonb, payload) r;
-  when 'has' then select string_agg(r::text, ',') into it from "telepathine".has_5(args::jsonb, payload) r;
-  when 'abort' then select string_agg(r::text, ',') into it from "telepathine".abort_5(args::jsonb, payload) r;
-  when 'abort_some' then select string_agg(r::text, ',') into it from "telepathine".abort_some_5(args::jsonb, payload) r;
-  when 'revive' then select string_agg(r::text, ',') into it from "telepathine".revive_5(args::jsonb, payload) r;
-  when 'rules' then select string_agg(r::text, ',') into it from "telepathine".rules_5(args::jsonb, payload) r;
-  when 'set_rule' then select string_agg(r::text, ',') into it from "telepathine".set_rule_5(args::jsonb, payload) r;
-  when 'refund' then select string_agg(r::text, ',') into it from "telepathine".refund_5(args::jsonb, payload) r;
-  when 'empty_inbox' then select string_agg(r::text, ',') into it from "telepathine".empty_inbox_5(args::jsonb, payload) r;
-  when 'depths' then select string_agg(r::text, ',') into it from "telepathine".depths_5(args::jsonb, payload) r;
-  when 'list' then select string_agg(r::text, ',') into it from "telepathine".list_5(args::jsonb, payload) r;
-  when 'read' then select string_agg(r::text, ',') into it from "telepathine".read_5(args::jsonb, payload) r;
-  when 'read_group' then select string_agg(r::text, ',') into it from "telepathine".read_group_5(args::jsonb, payload) r;
-  when 'replace' then select string_agg(r::text, ',') into it from "telepathine".replace_5(args::jsonb, payload) r;
-  when 'record_changes' then select string_agg(r::text, ',') into it from "telepathine".record_changes_5(args::jsonb, payload) r;
-  when 'page_items' then select string_agg(r::text, ',') into it from "telepathine".page_items_5(args::jsonb, payload) r;
+  when 'use_items' then select string_agg(r::text, ',') into it from "telepathine".use_items_6(args::jsonb, payload) r;
+  when 'step' then select string_agg(r::text, ',') into it from "telepathine".step_6(args::jsonb, payload) r;
+  when 'put_blob' then select string_agg(r::text, ',') into it from "telepathine".put_blob_6(args::jsonb, payload) r;
+  when 'blob' then select string_agg(r::text, ',') into it from "telepathine".blob_6(args::jsonb, payload) r;
+  when 'place' then select string_agg(r::text, ',') into it from "telepathine".place_6(args::jsonb, payload) r;
+  when 'stage' then select string_agg(r::text, ',') into it from "telepathine".stage_6(args::jsonb, payload) r;
+  when 'renew' then select string_agg(r::text, ',') into it from "telepathine".renew_6(args::jsonb, payload) r;
+  when 'evict' then select string_agg(r::text, ',') into it from "telepathine".evict_6(args::jsonb, payload) r;
+  when 'peers' then select string_agg(r::text, ',') into it from "telepathine".peers_6(args::jsonb, payload) r;
+  when 'has' then select string_agg(r::text, ',') into it from "telepathine".has_6(args::jsonb, payload) r;
+  when 'abort' then select string_agg(r::text, ',') into it from "telepathine".abort_6(args::jsonb, payload) r;
+  when 'abort_some' then select string_agg(r::text, ',') into it from "telepathine".abort_some_6(args::jsonb, payload) r;
+  when 'revive' then select string_agg(r::text, ',') into it from "telepathine".revive_6(args::jsonb, payload) r;
+  when 'rules' then select string_agg(r::text, ',') into it from "telepathine".rules_6(args::jsonb, payload) r;
+  when 'set_rule' then select string_agg(r::text, ',') into it from "telepathine".set_rule_6(args::jsonb, payload) r;
+  when 'refund' then select string_agg(r::text, ',') into it from "telepathine".refund_6(args::jsonb, payload) r;
+  when 'empty_inbox' then select string_agg(r::text, ',') into it from "telepathine".empty_inbox_6(args::jsonb, payload) r;
+  when 'depths' then select string_agg(r::text, ',') into it from "telepathine".depths_6(args::jsonb, payload) r;
+  when 'list' then select string_agg(r::text, ',') into it from "telepathine".list_6(args::jsonb, payload) r;
+  when 'read' then select string_agg(r::text, ',') into it from "telepathine".read_6(args::jsonb, payload) r;
+  when 'read_group' then select string_agg(r::text, ',') into it from "telepathine".read_group_6(args::jsonb, payload) r;
+  when 'replace' then select string_agg(r::text, ',') into it from "telepathine".replace_6(args::jsonb, payload) r;
+  when 'record_changes' then select string_agg(r::text, ',') into it from "telepathine".record_changes_6(args::jsonb, payload) r;
+  when 'page_items' then select string_agg(r::text, ',') into it from "telepathine".page_items_6(args::jsonb, payload) r;
   end case;
   unused := set_config('client_min_messages', 'warning', true);
   commit;
@@ -2055,45 +2283,45 @@ begin
 end$$;
 
 create or replace function "telepathine".place_4(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".place_5(args, payload)$$;
+as $$select * from "telepathine".place_6(args, payload)$$;
 
 create or replace function "telepathine".evict(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".evict_5(args, payload)$$;
+as $$select * from "telepathine".evict_6(args, payload)$$;
 create or replace function "telepathine".put_blob(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".put_blob_5(args, payload)$$;
+as $$select * from "telepathine".put_blob_6(args, payload)$$;
 create or replace function "telepathine".blob(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".blob_5(args, payload)$$;
+as $$select * from "telepathine".blob_6(args, payload)$$;
 create or replace function "telepathine".revive(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".revive_5(args, payload)$$;
+as $$select * from "telepathine".revive_6(args, payload)$$;
 if is_new then
 create or replace function "telepathine".step(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".step_5(args, payload)$$;
+as $$select * from "telepathine".step_6(args, payload)$$;
 create or replace function "telepathine".peers(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".peers_5(args, payload)$$;
+as $$select * from "telepathine".peers_6(args, payload)$$;
 create or replace function "telepathine".stage(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".stage_5(args, payload)$$;
+as $$select * from "telepathine".stage_6(args, payload)$$;
 create or replace function "telepathine".has(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".has_5(args, payload)$$;
+as $$select * from "telepathine".has_6(args, payload)$$;
 create or replace function "telepathine".abort(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".abort_5(args, payload)$$;
+as $$select * from "telepathine".abort_6(args, payload)$$;
 create or replace function "telepathine".rules(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".rules_5(args, payload)$$;
+as $$select * from "telepathine".rules_6(args, payload)$$;
 create or replace function "telepathine".set_rule(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".set_rule_5(args, payload)$$;
+as $$select * from "telepathine".set_rule_6(args, payload)$$;
 create or replace function "telepathine".refund(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".refund_5(args, payload)$$;
+as $$select * from "telepathine".refund_6(args, payload)$$;
 create or replace function "telepathine".depths(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".depths_5(args, payload)$$;
+as $$select * from "telepathine".depths_6(args, payload)$$;
 create or replace function "telepathine".list(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".list_5(args, payload)$$;
+as $$select * from "telepathine".list_6(args, payload)$$;
 create or replace function "telepathine".read(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".read_5(args, payload)$$;
+as $$select * from "telepathine".read_6(args, payload)$$;
 create or replace function "telepathine".read_group(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".read_group_5(args, payload)$$;
+as $$select * from "telepathine".read_group_6(args, payload)$$;
 create or replace function "telepathine".replace(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".replace_5(args, payload)$$;
+as $$select * from "telepathine".replace_6(args, payload)$$;
 create or replace function "telepathine".record_changes(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".record_changes_5(args, payload)$$;
+as $$select * from "telepathine".record_changes_6(args, payload)$$;
 insert into "telepathine".format select 1, '1.2.0' where not exists(select from "telepathine".format) on conflict do nothing;
 insert into "telepathine".counters
 select * from (values ('lock token', 0), ('removed records', (extract(epoch from clock_timestamp()) * 1000)::bigint), ('sweep', 0)) it(name, value)

@@ -1,7 +1,7 @@
 /**
  * The change notifications that the processes of an embedded queue send to each other. Each notification is one line:
  *
- * - `job <service>`: jobs with this job name are ready or delayed (`*` stands for any job name)
+ * - `job <service>`: jobs with this job name are ready or delayed, or have a free slot (`*` stands for any job name)
  * - `out <token>`: a job has an outcome
  * - `cancel <token>`: a job was cancelled
  * - `lock <process> <id>`: a lock request was granted

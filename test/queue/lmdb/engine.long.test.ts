@@ -8,6 +8,7 @@ import { text } from 'node:stream/consumers'
 import { fileURLToPath } from 'node:url'
 import * as lmdb from 'lmdb'
 import t, { type Test } from 'tap'
+import type { EmbeddedEngine } from '../../../lib/queue/embedded/engine.js'
 import type { Delivery } from '../../../lib/queue/engine.js'
 import { open } from '../../../lib/queue/lmdb/engine.js'
 import { openQueue } from '../../../lib/work/index.js'
@@ -17,6 +18,8 @@ import { contract } from '../fixtures/contract.js'
 import { controlContract } from '../fixtures/control-contract.js'
 import { dedupeContract } from '../fixtures/dedupe-contract.js'
 import { fillMeta } from '../fixtures/full-meta.js'
+import { groupContract, type GroupedQueue } from '../fixtures/group-contract.js'
+import { embeddedIndexFaults } from '../fixtures/group-index.js'
 import type { TestQueue } from '../fixtures/workshop.js'
 
 async function newQueue(keep = 3_600_000): Promise<TestQueue> {
@@ -35,6 +38,35 @@ t.test('a file queue passes the contract tests for deduplication', async (t) => 
 t.test('a file queue passes the contract tests for cancellation, pausing, rate limits and dependencies', (t) =>
   controlContract(t, () => newQueue(1_000)),
 )
+
+t.test('a file queue passes the contract tests for groups', (t) => groupContract(t, groupedQueue))
+
+async function groupedQueue(t: Test): Promise<GroupedQueue> {
+  const folder = await folderOf(t)
+  const openEngine = async (): Promise<EmbeddedEngine> => {
+    const engine = await open(folder, { name: 'telepathine', keepMs: 3_600_000 })
+    t.teardown(() => engine.close())
+    return engine as EmbeddedEngine
+  }
+  const observer = await openEngine()
+  const table = lmdb.open({ path: folder, noSubdir: false, overlappingSync: false })
+  t.teardown(() => table.close())
+  return {
+    open: async () => {
+      const engine = await openEngine()
+      const consume = t.capture(engine, 'consume', engine.consume)
+      // The engine stops claiming jobs, and another one is told that its process has died.
+      const crash = async (): Promise<void> => {
+        for (const call of consume()) await (await Reflect.get(call, 'returned')).stop()
+        const { process, isGone } = engine.values.liveness
+        observer.onProcessDied(process)
+        await until(() => isGone(process))
+      }
+      return { engine, crash }
+    },
+    indexFaults: async () => (table.resetReadTxn(), embeddedIndexFaults(table)),
+  }
+}
 
 async function folderOf(t: Test): Promise<string> {
   const folder = await mkdtemp(join(tmpdir(), 'telepathine-queue-'))

@@ -15,7 +15,7 @@ t.test('the schema SQL does not change unless functionsVersion is increased', as
   const hash = createHash('sha256').update(statement.replaceAll(/\s/g, '')).digest('hex').slice(0, 16)
   t.strictSame(
     [functionsVersion, hash],
-    [5, '5d66fa6bbcda2bb0'],
+    [6, '65865f637a71d8eb'],
     'a change reaches existing databases only under a new version',
   )
 })

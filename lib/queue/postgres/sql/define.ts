@@ -4,9 +4,9 @@
  * `#` for the version suffix of a function's name. `../schema.ts` explains how to change the functions.
  *
  * To avoid deadlocks, a function waits for row locks only in this order: its row in `fences`, its row in `processes`,
- * the `sweep` counter, new jobs with idempotency keys by token, held jobs by token, and the `lock token` counter. It
- * skips any other row that is locked. A user's transaction can keep a `dedupe` ID and its waiting job locked for a long
- * time.
+ * the `sweep` counter, new jobs with idempotency keys by token, held jobs by token, rows in `shares`, and the
+ * `lock token` counter. It skips any other row that is locked. A user's transaction can keep a `dedupe` ID and its
+ * waiting job locked for a long time.
  */
 
 /** A process that has not renewed its lease for this long loses its jobs and locks. */
