@@ -106,7 +106,7 @@ t.test('sharing a schema with the previous release', { skip: noPostgres ?? false
   })
 
   await t.test('both releases interoperate if the previous one started before the schema was upgraded', async (t) => {
-    const { schema } = await restoreDump(t, server, '1.3.0')
+    const { schema } = await restoreDump(t, server, '1.9.0')
     const theirs = await start(t, old, asRole(schema, 'plain'))
     const ours = await start(t, present, asRole(schema, 'keeper'))
     await cooperate(t, ours, theirs, 'down')

@@ -1,7 +1,6 @@
 import { randomBytes } from 'node:crypto'
 import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import type pg from 'pg'
 import t, { type Test } from 'tap'
 import type { Delivery, Engine } from '../../../lib/queue/engine.js'
 import { open } from '../../../lib/queue/postgres/own-pools.js'
@@ -11,7 +10,7 @@ import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { until } from '../../fixtures/until.js'
 import { noPostgres, postgres, sql } from '../fixtures/postgres.js'
 import { asRole, createRoles, outdatedDumps, restoreDump } from './fixtures/dumps.js'
-import { after, job, receiving, releasedEngine, success, TestSchema } from './fixtures/engines.js'
+import { after, begin, job, openAs, receiving, releasedEngine, success, TestSchema } from './fixtures/engines.js'
 
 t.setTimeout(fileTimeoutMs)
 
@@ -21,26 +20,12 @@ const tokenOf = async (engine: Engine): Promise<number> => {
   return lock?.token ?? 0
 }
 
-async function openAs(t: Test, release: typeof open, { url, name }: TestSchema) {
-  const engine = await release({ connectionString: url }, { name, keepMs: 60_000 })
-  t.teardown(() => engine.close())
-  return engine
-}
-
 /** Runs a job, and a second job that depends on it. */
 async function runChain(producer: Engine, worker: Engine, service: string): Promise<void> {
   await producer.add(job(`${service} 1`, { service }))
   await producer.add(job(`${service} 2`, { service, ...after(`${service} 1`) }))
   await worker.consume(service, 2, (delivery) => void worker.finish(delivery, success))
   await until(async () => (await producer.outcome(`${service} 2`)) !== undefined)
-}
-
-/** Starts a transaction, runs `text` in it, and leaves it open. */
-async function begin(t: Test, schema: TestSchema, text: string): Promise<pg.Client> {
-  const client = await schema.connect()
-  t.teardown(() => client.end())
-  await client.query(`begin; ${schema.expand(text)}`)
-  return client
 }
 
 const takeMigrationLockSql = `select pg_advisory_xact_lock(hashtext('telepathine'), hashtext('@'))`
@@ -53,10 +38,11 @@ t.test('setting up and upgrading the schema', { skip: noPostgres ?? false }, asy
   const [server, released] = await Promise.all([postgres({ max_connections: 200 }), releasedEngine()])
   t.teardown(() => server.remove())
   await createRoles(server)
-  /** Restores an outdated schema, and opens it with the previous release, as a role that can't upgrade it. */
+  /** Restores a dump, brings it up to the previous release, and opens it with that as a role that can't upgrade it. */
   const outdated = async (t: Test, version: string) => {
     const { schema } = await restoreDump(t, server, version)
     const [keeper, plain] = [asRole(schema, 'keeper'), asRole(schema, 'plain')]
+    await sql(keeper.url, released.schemaSql(schema.name))
     return { schema, keeper, plain, old: await openAs(t, released.open, plain) }
   }
 
@@ -98,14 +84,18 @@ t.test('setting up and upgrading the schema', { skip: noPostgres ?? false }, asy
     const { schema, plain } = await outdated(t, '1.4.0')
     await schema.sql('grant create on schema @ to plain')
     await t.rejects(openAs(t, open, plain), { code: 'ERR_QUEUE', message: /must be owner.*"telepathine sql/ })
-    t.strictSame(await schema.sql(`select to_regclass('@.losses') as it`), [{ it: null }])
+    t.strictSame(await schema.sql(`select to_regclass('@.failures') as it`), [{ it: null }])
   })
 
   await t.test('both releases can read large blobs from before and after an upgrade', async (t) => {
-    const { keeper, old } = await outdated(t, '1.2.0')
+    const { schema } = await restoreDump(t, server, '1.2.0')
+    const [keeper, plain] = [asRole(schema, 'keeper'), asRole(schema, 'plain')]
     const blob = randomBytes(2 ** 22 + 1)
-    await old.putBlob('whole', blob, false)
+    const writer = await openAs(t, released.open, plain)
+    await writer.putBlob('whole', blob, false)
+    await writer.close()
     const present = await openAs(t, open, keeper)
+    const old = await openAs(t, released.open, plain)
     await present.putBlob('pieces', blob, false)
     for (const id of ['whole', 'pieces']) {
       for (const engine of [old, present]) t.ok(blob.equals((await engine.blob(id)) as Uint8Array), id)

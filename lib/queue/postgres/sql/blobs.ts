@@ -4,16 +4,7 @@
  * complete whenever its first row exists. A blob that was stored in a version 1 schema has only the first row, whatever
  * its size.
  */
-import {
-  maxResultBytes,
-  nowMs,
-  defineEntryPoint,
-  hasArg,
-  defineHelper,
-  isPaged,
-  nextPage,
-  maxArgumentBytes,
-} from './define.js'
+import { maxResultBytes, nowMs, defineEntryPoint, hasArg, defineHelper, nextPage, maxArgumentBytes } from './define.js'
 
 /** Maximum number of chunks that one statement returns. */
 const chunksPerPage = 2
@@ -31,7 +22,7 @@ const writeBlobSql = defineHelper(
   'void',
   `
 declare
-  pieces integer := coalesce((args->'pieces')::integer, 0);
+  pieces integer := args->'pieces';
   kept integer;
 begin
   if ${hasArg('piece')} then
@@ -107,14 +98,13 @@ const readBlobSql = defineEntryPoint(
 declare
   name text := args->>'id';
   sent integer := coalesce((args->'from')::integer, 0);
-  most integer := case when ${isPaged} then ${chunksPerPage} else 2 ^ 30 end;
 begin
-  return query select case when at <= sent + most then to_json(substr(bytes, start, ${maxArgumentBytes}))
+  return query select case when at <= sent + ${chunksPerPage} then to_json(substr(bytes, start, ${maxArgumentBytes}))
     else ${nextPage("'from', at - 1")} end
   from (select bytes, start, row_number() over (order by id, start) as at
     from blobs, generate_series(1, greatest(length(bytes), 1), ${maxArgumentBytes}) start
     where id >= name and id < name || '!' and exists(select from blobs where id = name)) pieces
-  where at > sent and at <= sent + most + 1 order by at;
+  where at > sent and at <= sent + ${chunksPerPage} + 1 order by at;
   if not found and sent > 0 then return next 'null'; end if;
 end`,
 )

@@ -1,5 +1,5 @@
 /** The SQL functions for values and records. */
-import { maxResultBytes, nowMs, maxScannedRows, defineEntryPoint, isPaged, nextPage, maxRows } from './define.js'
+import { maxResultBytes, nowMs, maxScannedRows, defineEntryPoint, nextPage, maxRows } from './define.js'
 
 /**
  * Takes a list of groups and keys, and returns the revision and bytes of each, until the result size limit is reached.
@@ -32,7 +32,7 @@ begin
   for stored in select key, revision, bytes from entries
     where grp = (args->>'grp')::bytea and key >= coalesce((args->>'from')::bytea, '') order by grp, key
   loop
-    if ${isPaged} and (sent = ${maxRows} or bytes_left = 0) then
+    if sent = ${maxRows} or bytes_left = 0 then
       return next ${nextPage("'from', stored.key")};
       return;
     end if;
@@ -109,10 +109,8 @@ begin
     return;
   end if;
   seen := split_part(args->>'mark', '/', 2);
-  if ${isPaged} then
-    next_key := (select key from entries where grp = '' and key >= first_key order by grp, key
-      offset ${maxScannedRows} limit 1);
-  end if;
+  next_key := (select key from entries where grp = '' and key >= first_key order by grp, key
+    offset ${maxScannedRows} limit 1);
   return next json_build_array(mark, array(select key from entries
     where grp = '' and key >= first_key and key < coalesce(next_key, decode('ff', 'hex'))
       and txid_visible_in_snapshot(made_by, present) and not txid_visible_in_snapshot(made_by, seen)));
