@@ -1,8 +1,8 @@
 /**
  * Compares this library's store with `@keyv/postgres` and Redis, using one process, 2,000 keys, and 100-byte values
- * with a TTL. The private PostgreSQL server syncs every commit to disk. In the `keyv` scenario, this library's store is
- * also accessed through Keyv, and a concurrency of 4 is measured too. The `counts` scenario also measures increments,
- * on PostgreSQL.
+ * with a TTL. One row writes 100 kB values instead. The private PostgreSQL server syncs every commit to disk. In the
+ * `keyv` scenario, this library's store is also accessed through Keyv, and a concurrency of 4 is measured too. The
+ * `counts` scenario also measures increments, on PostgreSQL.
  *
  * ```
  * node --import tsx bench/stores.ts [--rivals] [postgres keyv folder counts]
@@ -30,9 +30,10 @@ const metrics = {
   fourWrites: ['writes, 4 at a time', 'writes', 4],
   read: ['reads, one at a time', 'reads', 1],
   write: ['writes, one at a time', 'writes', 1],
+  largeWrite: ['writes of 100 kB, one at a time', 'largeWrites', 1],
 } as const
 type Metric = keyof typeof metrics
-const names: Metric[] = ['reads', 'writes', 'read', 'write']
+const names: Metric[] = ['reads', 'writes', 'read', 'write', 'largeWrite']
 if (args.runsPart('keyv')) names.push('fourReads', 'fourWrites')
 if (args.runsPart('counts')) names.push('counts', 'hot')
 

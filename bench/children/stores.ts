@@ -1,4 +1,4 @@
-/** Reads and writes 100-byte values, using this library's store or an alternative. */
+/** Reads and writes values, using this library's store or an alternative. */
 import { keyvStore } from '../../lib/store-adapters/index.js'
 import { openQueue } from '../../lib/work/index.js'
 import { payload } from '../lib/payload.js'
@@ -16,6 +16,7 @@ interface Client {
 
 const keyCount = 2_000
 const lifetimeMs = 3_600_000
+const largeValue = Array.from({ length: 1_000 }, (_, n) => payload(n)).join('')
 let client: Client
 let isOneAtATime = false
 
@@ -55,6 +56,7 @@ const operations = {
     if ((await client.get(`key${n % keyCount}`)) !== payload(n % keyCount)) throw new Error('a read has a wrong value')
   },
   writes: (n: number) => client.set(`key${n % keyCount}`, payload(n % keyCount), lifetimeMs),
+  largeWrites: (n: number) => client.set(`large${n % 64}`, largeValue, lifetimeMs),
   counts: (n: number) => client.count?.(`count${n % keyCount}`),
   hot: () => client.count?.('hot'),
 }
@@ -77,7 +79,7 @@ const commands = {
 
   /** Returns operations per second, or undefined if the system doesn't support the operation. */
   async rate(operation: keyof typeof operations, inflight: number, ms: number): Promise<number | undefined> {
-    if (client.count === undefined && operation !== 'reads' && operation !== 'writes') return undefined
+    if (client.count === undefined && (operation === 'counts' || operation === 'hot')) return undefined
     const startedAt = now()
     return ((await repeat(operation, inflight, () => now() - startedAt < ms)) * 1_000) / (now() - startedAt)
   },
