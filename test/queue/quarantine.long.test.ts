@@ -19,7 +19,7 @@ t.test('quarantined jobs on PostgreSQL', { skip: noPostgres ?? false }, async (t
   t.teardown(() => server.remove())
 
   const evict = (schema: TestSchema, engine: Engine) =>
-    schema.sql('select from @.evict($1, null)', [JSON.stringify({ process: engine.notices?.process, why: 'refused' })])
+    schema.sql('select from @.evict#($1, null)', [JSON.stringify({ process: engine.notices?.process, why: 'refused' })])
   const worker = async (t: Test, schema: TestSchema, concurrency = 10) => {
     const tap = await schema.open(t)
     const { engine } = tap

@@ -32,9 +32,9 @@ t.test('batched statements on PostgreSQL', { skip: noPostgres ?? false }, async 
     const client = await schema.connect()
     t.teardown(() => client.end())
     const args = { process: tap.engine.notices.process, jobs: [toJobArgument(job('second', after('first')))] }
-    await schema.sql('select from @.stage($1, null)', [JSON.stringify(args)])
+    await schema.sql('select from @.stage#($1, null)', [JSON.stringify(args)])
     await client.query(schema.expand('begin; select from @.inbox for update'))
-    const rows = await schema.sql<{ depths: unknown[] }>(`select * from @.depths('{}', null)`)
+    const rows = await schema.sql<{ depths: unknown[] }>(`select @.depths#('{}', null) as depths`)
     t.strictSame(rows[0]?.depths.slice(1), [1, 1, 0, 0])
   })
 
@@ -122,7 +122,7 @@ t.test('batched statements on PostgreSQL', { skip: noPostgres ?? false }, async 
     await until(() => late !== '')
     await tap.engine.add(job('a'))
     await first(await receiving(tap.engine))
-    await schema.sql('select @.step($1, null)', [late])
+    await schema.sql('select @.step#($1, null)', [late])
     t.strictSame(await schema.sql('select state, turn from @.jobs'), [{ state: 'held', turn: 1 }])
   })
 
@@ -161,7 +161,7 @@ t.test('batched statements on PostgreSQL', { skip: noPostgres ?? false }, async 
     const schema = newSchema()
     const [silent, heir] = await schema.pair(t)
     const { process } = silent.engine.notices
-    const evict = () => schema.sql('select @.evict($1, null)', [{ process, why: 'expired' }])
+    const evict = () => schema.sql('select @.evict#($1, null)', [{ process, why: 'expired' }])
     await silent.engine.add(job('a'))
     await first(await receiving(silent.engine))
     silent.cut()
@@ -233,7 +233,7 @@ t.test('batched statements on PostgreSQL', { skip: noPostgres ?? false }, async 
     tap.cut()
     const client = await schema.connect()
     t.teardown(() => client.end())
-    const step = `select from @.step('{"is_look": false}', null)`
+    const step = `select from @.step#('{"is_look": false}', null)`
     const read = `select pg_stat_get_xact_tuples_returned('@.links_pkey'::regclass)::integer as entries`
     const script = `begin; select from @.jobs where service = 'w' for update;
       update @.jobs set state = 'done' where token = 'part 0'; insert into @.nudges values (1, 'part 0', 0);
@@ -327,7 +327,7 @@ t.test('batched statements on PostgreSQL', { skip: noPostgres ?? false }, async 
     await tap.engine.close()
     await schema.sql(`insert into @.locks select $1, n, n::text::bytea, n, n from generate_series(1, 6) n`, [process])
     const look = { process, number: 1, is_look: true, known_locks: [2, 4], locks_from: 2, locks_below: 5 }
-    await schema.sql('select @.step($1, null)', [look])
+    await schema.sql('select @.step#($1, null)', [look])
     t.strictSame(await schema.sql('select array_agg(id::integer order by id) ids from @.locks'), [
       { ids: [1, 2, 4, 5, 6] },
     ])
@@ -358,7 +358,7 @@ t.test('batched statements on PostgreSQL', { skip: noPostgres ?? false }, async 
         ])
         t.strictSame(await schema.sql(`select state from @.jobs where token = 'heir'`), [{ state: 'blocked' }])
       } else {
-        await schema.sql('select @.stage($1, null)', [
+        await schema.sql('select @.stage#($1, null)', [
           { process: tap.engine.notices.process, jobs: [toJobArgument(keyed)] },
         ])
         t.ok(await tap.engine.control.cancel('k', failure))
@@ -552,7 +552,7 @@ t.test('batched statements on PostgreSQL', { skip: noPostgres ?? false }, async 
       if (!args.includes('finish')) return send()
       const look = JSON.stringify({ ...JSON.parse(args), is_look: true, sweeps: true, held: [], reads: ['j1'] })
       // Run the statement once first, to warm up the connection's caches.
-      const call = `select from @.step('${look}', null)`
+      const call = `select from @.step#('${look}', null)`
       const explained = `begin; ${call}; rollback; begin; explain (analyze, buffers, format json) ${call}; rollback`
       const client = await schema.connect()
       const results = (await client.query(schema.expand(explained))) as unknown as { rows: unknown[] }[]

@@ -71,7 +71,7 @@ t.test('process leases', { skip: noPostgres ?? false }, async (t) => {
     const again = deferred<unknown>()
     await heir.engine.consume('s', 1, again.resolve)
     await schema.sql('delete from @.processes where id = $1', [gone.engine.notices.process])
-    await schema.sql('select @.evict($1, null)', [{ process: gone.engine.notices.process, why: 'expired' }])
+    await schema.sql('select @.evict#($1, null)', [{ process: gone.engine.notices.process, why: 'expired' }])
     t.match(await again.promise, { token: 'a', attempt: 2 })
   })
 })
