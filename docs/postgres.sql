@@ -12,6 +12,7 @@ declare
   is_new boolean;
   earlier oid[];
   owner_name text;
+  function_rights aclitem[];
   added record;
   granted record;
 begin
@@ -21,6 +22,12 @@ schema_id := (select oid from pg_catalog.pg_namespace where nspname = schema_nam
 if exists(select from pg_catalog.pg_proc where pronamespace = schema_id and proname = 'call_6') then return; end if;
 is_new := not exists(select from pg_catalog.pg_class where relnamespace = schema_id and relname = 'format');
 earlier := array(select oid from pg_catalog.pg_class where relnamespace = schema_id union all select oid from pg_catalog.pg_proc where pronamespace = schema_id);
+select coalesce(proacl, acldefault('f', proowner)) into function_rights
+from pg_catalog.pg_proc where pronamespace = schema_id and oid = coalesce(to_regprocedure('"telepathine".step_5(jsonb,bytea)'),
+  to_regprocedure('"telepathine".step_4(jsonb,bytea)'),
+  to_regprocedure('"telepathine".step_3(jsonb,bytea)'),
+  to_regprocedure('"telepathine".step_2(jsonb,bytea)'),
+  to_regprocedure('"telepathine".step(jsonb,bytea)'));
 if not exists(select from pg_catalog.pg_class where relnamespace = schema_id and relname = 'format') then
 create table "telepathine".format (format integer primary key, release text not null);
 create sequence "telepathine".serials;
@@ -204,7 +211,7 @@ end$$;
 
 create function "telepathine".write_blob_6(name text, args jsonb, payload bytea, expiry bigint) returns void language plpgsql as $$
 declare
-  pieces integer := coalesce((args->'pieces')::integer, 0);
+  pieces integer := args->'pieces';
   kept integer;
 begin
   if (args->'piece' is not null) then
@@ -279,14 +286,13 @@ as $$
 declare
   name text := args->>'id';
   sent integer := coalesce((args->'from')::integer, 0);
-  most integer := case when (args->'is_paged' is not null) then 2 else 2 ^ 30 end;
 begin
-  return query select case when at <= sent + most then to_json(substr(bytes, start, 524288))
+  return query select case when at <= sent + 2 then to_json(substr(bytes, start, 524288))
     else json_build_object('next', args || jsonb_build_object('from', at - 1)) end
   from (select bytes, start, row_number() over (order by id, start) as at
     from blobs, generate_series(1, greatest(length(bytes), 1), 524288) start
     where id >= name and id < name || '!' and exists(select from blobs where id = name)) pieces
-  where at > sent and at <= sent + most + 1 order by at;
+  where at > sent and at <= sent + 2 + 1 order by at;
   if not found and sent > 0 then return next 'null'; end if;
 end$$;
 
@@ -966,7 +972,7 @@ begin
     left join lateral (select rank from jobs where service = given.service and state = 'ready' and rank >= 11
       order by rank desc, id desc limit 1) lowest on true
     left join lateral (select rank, id from jobs
-      where has_turn is not false and lowest.rank is not null
+      where has_turn and lowest.rank is not null
         and service = given.service and state = 'ready' and rank between 11 and 32
       order by rank, id limit 1) quarantined on true
     order by quarantined.rank, quarantined.id, given.at
@@ -984,7 +990,7 @@ begin
     if next_due is not null then return next json_build_array('later', want.at, greatest(next_due - now_ms, 1)); end if;
     head := find_head_6(want.service, want.floors);
     if head.floors is not null then return next json_build_array('floors', want.at, head.floors, head.passed); end if;
-    has_quarantined := want.is_quarantining and has_turn is not false;
+    has_quarantined := want.is_quarantining and has_turn;
     continue when head.head_id is null and not has_quarantined and not want.has_groups;
 
     select * into rule from rules where service = want.service;
@@ -1046,7 +1052,8 @@ begin
       places := array[job.ctid];
       quarantined_group := (select grp from grouped where id = job.id);
       bytes_left := bytes_left - job.size;
-      if has_turn then return next json_build_array('quarantined', job.token); end if;
+      return next json_build_array('quarantined', job.token);
+      has_turn := false;
     end if;
     last_rank := case when want.floors is null then 10 else head.head_rank end;
     if want.has_groups then
@@ -1072,14 +1079,13 @@ begin
     taken := cardinality(places);
     return query with held as (
       update jobs set state = 'held', holder = taker, turn = turn + 1,
-        is_parked = rank between 11 and 32 and has_turn is true,
+        is_parked = rank between 11 and 32,
         due = case when rank between 11 and 32 then now_ms else due end
       where ctid = any(places)
       returning rank, id, token, turn, attempt, is_doubtful, bytes, case when rank >= 11 then mirror_6(id, rank, state) end)
     select json_build_array('job', want.at, token, id, turn, attempt, is_doubtful, gap is not null, bytes)
     from held order by array_position(picked_ids, id), rank, id;
     rows_left := rows_left - taken;
-    if has_quarantined and has_turn then has_turn := false; end if;
     if gap is not null and taken > 0 then
       update rules set last_start = first_start + (taken - 1) * gap, last_taker = me where service = want.service;
     end if;
@@ -1215,7 +1221,6 @@ as $$
 declare
   gone uuid := args->>'process';
   why text := args->>'why';
-  most integer := case when (args->'is_paged' is not null) then 1000 end;
   held text[];
   tokens text[];
   lost bigint[];
@@ -1225,7 +1230,7 @@ begin
   perform from fences where process = gone for update;
   update processes set peers = '{}' where id = gone and (why <> 'expired' or expires <= (extract(epoch from clock_timestamp()) * 1000)::bigint);
   if not found and exists(select from processes where id = gone) then return; end if;
-  held := array(select token from jobs where holder between gone and (left(gone::text, -4) || 'ffff')::uuid and state = 'held' limit most);
+  held := array(select token from jobs where holder between gone and (left(gone::text, -4) || 'ffff')::uuid and state = 'held' limit 1000);
   select coalesce(array_agg(token), '{}'), array_agg(id) filter (where is_lost),
     (array_agg(id order by due desc) filter (where is_lost and rank between 11 and 32))[1]
   into tokens, lost, last_begun from (
@@ -1241,7 +1246,7 @@ begin
   select json_build_array('ready', service) from freed group by service;
   insert into losses select unnest(lost) on conflict do nothing;
   requests := array(select id from locks where process = gone and id > coalesce((args->'from')::bigint, 0)
-    order by process, id limit most);
+    order by process, id limit 1000);
   if cardinality(requests) > 0 then
     perform from counters where name = 'lock token' for update;
     return query with freed as (
@@ -1249,7 +1254,7 @@ begin
       returning name)
     select json_build_array('freed', name) from freed group by name;
   end if;
-  if most in (cardinality(held), cardinality(requests)) then
+  if 1000 in (cardinality(held), cardinality(requests)) then
     return next json_build_object('next', args || jsonb_build_object('from', coalesce(requests[cardinality(requests)], (args->'from')::bigint, 0)));
   elsif why <> 'refused' then
     delete from processes where id = gone;
@@ -1391,7 +1396,7 @@ begin
       (select true from nudges order by id limit 1) is not null
     into is_intact, is_leased, may_have_staged, may_have_nudges;
     if is_look or is_intact is not true then perform restore_6(); end if;
-    if (is_look and not (args->'is_renewed' is not null)) or not is_leased then perform from renew_6(args, null); end if;
+    if not is_leased then perform from renew_6(args, null); end if;
   end if;
   now_ms := (extract(epoch from clock_timestamp()) * 1000)::bigint;
 
@@ -1405,7 +1410,7 @@ begin
     return next json_build_array('added', added[1].id);
   end if;
   if cardinality(staged) + cardinality(added) > 0 then
-    return query select * from admit_6(staged, added, (args->'may_postpone' is not null) or cardinality(added) = 0, now_ms);
+    return query select * from admit_6(staged, added, true, now_ms);
   end if;
   if (args->'changes' is not null) then
     return query select * from change_6(me, args->'changes', (args->'keep')::bigint, now_ms);
@@ -1592,11 +1597,11 @@ set enable_sort = off
 set enable_incremental_sort = off
 as $$
 begin
-  return query select case when (args->'is_paged' is not null) and row_number() over (order by service) > 10000
+  return query select case when row_number() over (order by service) > 10000
     then json_build_object('next', args || jsonb_build_object('from', service)) else json_build_array(service, is_paused, per_second,
       (select json_build_array(concurrency, group_concurrency) from shares where shares.service = rules.service)) end
   from rules where service >= coalesce((args->>'from')::bytea, '')
-  order by service limit case when (args->'is_paged' is not null) then 10001 end;
+  order by service limit 10001;
 end$$;
 
 create function "telepathine".set_rule_6(args jsonb, payload bytea) returns setof json language plpgsql
@@ -1676,15 +1681,14 @@ set enable_sort = off
 set enable_incremental_sort = off
 as $$
 declare
-  most bigint := case when (args->'is_paged' is not null) then 20000 else 2 ^ 62 end;
+  most bigint := 20000;
   from_all jsonb := coalesce(args->'from',
     '{"ready": ["", -1, -1], "later": ["", -1, -1], "dead": ["", -1], "inbox": -1}'::jsonb
       || jsonb_build_object('held', '00000000000000000000000000000000'));
   held_above uuid := from_all->>'held';
-  held_up_to uuid := (select holder from jobs where state = 'held' and holder > held_above and (args->'is_paged' is not null)
+  held_up_to uuid := (select holder from jobs where state = 'held' and holder > held_above
     order by holder offset 9999 limit 1);
 begin
-  if not (args->'is_paged' is not null) then perform from empty_inbox_6(null, null); end if;
   return query with
   ready as materialized (select service, rank, id from jobs where state = 'ready' and (service, rank, id) > ((from_all->'ready'->>0)::bytea, (from_all->'ready'->>1)::smallint, (from_all->'ready'->>2)::bigint)
     order by service, rank, id limit most),
@@ -1734,7 +1738,6 @@ declare
   sent integer := 0;
   bytes_left integer := 1048576;
 begin
-  if not (args->'is_paged' is not null) then perform from empty_inbox_6(null, null); end if;
   case args->>'state'
   when 'waiting' then
     open listed for select json_build_array(token, bytes, rank || '-' || id, attempt) as it,
@@ -1750,7 +1753,7 @@ begin
       jsonb_build_array(id) as place from jobs
     where service = name and state = 'dead' and id > from_first order by id limit most;
   else
-    held_up_to := coalesce((args->>'up_to')::uuid, (select holder from jobs where state = 'held' and holder > held_above and (args->'is_paged' is not null)
+    held_up_to := coalesce((args->>'up_to')::uuid, (select holder from jobs where state = 'held' and holder > held_above
     order by holder offset 9999 limit 1), 'ffffffffffffffffffffffffffffffff');
     args := args || jsonb_build_object('up_to', held_up_to);
     open listed for select json_build_array(token, bytes, id::text) as it, jsonb_build_array(id) as place from (
@@ -1764,7 +1767,7 @@ begin
     return next job.it;
     sent := sent + 1;
     bytes_left := greatest(bytes_left - octet_length(job.it::text) / 2, 0);
-    if (args->'is_paged' is not null) and (sent = 1000 or bytes_left = 0) then
+    if sent = 1000 or bytes_left = 0 then
       return next json_build_object('next', args || jsonb_build_object('from', job.place, 'limit', most - sent));
       close listed;
       return;
@@ -1820,7 +1823,7 @@ begin
   for stored in select key, revision, bytes from entries
     where grp = (args->>'grp')::bytea and key >= coalesce((args->>'from')::bytea, '') order by grp, key
   loop
-    if (args->'is_paged' is not null) and (sent = 1000 or bytes_left = 0) then
+    if sent = 1000 or bytes_left = 0 then
       return next json_build_object('next', args || jsonb_build_object('from', stored.key));
       return;
     end if;
@@ -1898,14 +1901,28 @@ begin
     return;
   end if;
   seen := split_part(args->>'mark', '/', 2);
-  if (args->'is_paged' is not null) then
-    next_key := (select key from entries where grp = '' and key >= first_key order by grp, key
-      offset 10000 limit 1);
-  end if;
+  next_key := (select key from entries where grp = '' and key >= first_key order by grp, key
+    offset 10000 limit 1);
   return next json_build_array(mark, array(select key from entries
     where grp = '' and key >= first_key and key < coalesce(next_key, decode('ff', 'hex'))
       and txid_visible_in_snapshot(made_by, present) and not txid_visible_in_snapshot(made_by, seen)));
   if next_key is not null then return next json_build_object('next', args || jsonb_build_object('from', next_key, 'new_mark', mark)); end if;
+end$$;
+
+create function "telepathine".read_item_6(args jsonb, payload bytea) returns setof json language plpgsql
+set search_path = "telepathine", pg_temp
+set lock_timeout = '3s'
+set bytea_output = hex
+set plan_cache_mode = force_generic_plan
+set jit = off
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set enable_incremental_sort = off
+as $$
+begin
+  return query select json_build_array(0, 'found', revision, expires, bytes) from items
+  where store = (args->>'store')::bytea and key = (args->>'key')::bytea and case when items.expires is null then true else items.expires > (extract(epoch from clock_timestamp()) * 1000)::bigint end;
 end$$;
 
 create function "telepathine".use_items_6(args jsonb, payload bytea) returns setof json language plpgsql
@@ -1940,8 +1957,10 @@ begin
     if answered = 1 and args->0->'is_change' is null then return; end if;
   end if;
 
-  for given in select * from jsonb_to_recordset(args) as request(at integer, store bytea, key bytea, is_change boolean,
-    revision bigint, claim bigint, expires bigint, bytes bytea)
+  for given in select at, store, key, revision, claim, expires,
+      coalesce(substr(payload, start + 1, size), bytes) as bytes
+    from jsonb_to_recordset(args) as request(at integer, store bytea, key bytea, is_change boolean, revision bigint,
+      claim bigint, expires bigint, start integer, size integer, bytes bytea)
     where is_change and at < answered order by store, key
   loop
     if given.bytes is null then
@@ -2042,7 +2061,7 @@ begin
   return refusal;
 end$$;
 
-create or replace procedure "telepathine".enqueue_6(args text, payload bytea, inout it text) language plpgsql as $$
+create procedure "telepathine".enqueue_6(args text, payload bytea, inout it text) language plpgsql as $$
 declare
   refusal text;
   given jsonb := args;
@@ -2061,7 +2080,7 @@ begin
   end if;
 end$$;
 
-create or replace procedure "telepathine".call_6(name text, args text, payload bytea, inout it text) language plpgsql as $$
+create procedure "telepathine".call_6(name text, args text, payload bytea, inout it text) language plpgsql as $$
 declare
   unused text;
 begin
@@ -2070,8 +2089,9 @@ begin
     set transaction isolation level read committed;
   end if;
   case name
-  when 'use_items' then select string_agg(r::text, ',') into it from "telepathine".use_items_6(args::jsonb, payload) r;
+  when 'read_item' then select string_agg(r::text, ',') into it from "telepathine".read_item_6(args::jsonb, payload) r;
   when 'step' then select string_agg(r::text, ',') into it from "telepathine".step_6(args::jsonb, payload) r;
+  when 'use_items' then select string_agg(r::text, ',') into it from "telepathine".use_items_6(args::jsonb, payload) r;
   when 'put_blob' then select string_agg(r::text, ',') into it from "telepathine".put_blob_6(args::jsonb, payload) r;
   when 'blob' then select string_agg(r::text, ',') into it from "telepathine".blob_6(args::jsonb, payload) r;
   when 'place' then select string_agg(r::text, ',') into it from "telepathine".place_6(args::jsonb, payload) r;
@@ -2101,227 +2121,152 @@ begin
   if octet_length(it) > 16384 then perform set_config('tcp_user_timeout', '10000', true); end if;
 end$$;
 
-create or replace procedure "telepathine".enqueue_2(args text, payload bytea, inout it text) language plpgsql as $$
+
 declare
-  refusal text;
-  given jsonb := args;
-  deduped text := given->'jobs'->0->>'id';
+  outdated oid[];
+  routine record;
+  rejection text := $rejection$language plpgsql as $$begin
+  raise using message = 'the schema "telepathine" no longer has the functions that this process calls: '
+    || 'restart it with telepathine 1.9.0 or later';
+end$$$rejection$;
 begin
-  begin commit; exception when invalid_transaction_termination then refusal := sqlerrm; end;
-  if deduped is null then
-    select json_build_object('isInTransaction', refusal = "telepathine".block_refusal_6(),
-      'unknown', coalesce(json_agg(r) filter (where json_typeof(r) = 'string'), '[]'),
-      'earlier', json_agg(r) filter (where json_typeof(r) = 'array') -> 0)
-    into it from "telepathine".stage_6(given, payload) r;
+outdated := array(select to_regprocedure('"telepathine".' || signature) from (
+  select unnest(array[
+    'abort(jsonb,bytea)',
+    'blob(jsonb,bytea)',
+    'depths(jsonb,bytea)',
+    'evict(jsonb,bytea)',
+    'has(jsonb,bytea)',
+    'list(jsonb,bytea)',
+    'peers(jsonb,bytea)',
+    'put_blob(jsonb,bytea)',
+    'read(jsonb,bytea)',
+    'read_group(jsonb,bytea)',
+    'record_changes(jsonb,bytea)',
+    'refund(jsonb,bytea)',
+    'replace(jsonb,bytea)',
+    'revive(jsonb,bytea)',
+    'rules(jsonb,bytea)',
+    'set_rule(jsonb,bytea)',
+    'stage(jsonb,bytea)',
+    'step(jsonb,bytea)'])
+  union all select unnest(array[
+    'take(uuid,jsonb,bigint)',
+    'admit("telepathine".inbox[],bigint)',
+    'change(uuid,jsonb,bigint,bigint)',
+    'empty_inbox()',
+    'follow_nudges(bigint)',
+    'forget(text[])',
+    'lock(uuid,bigint[],jsonb,bigint)',
+    'nudge(text[])',
+    'parse(jsonb,bigint)',
+    'promote(text[],bigint)',
+    'readiness(text)',
+    'reconcile(uuid,text[])',
+    'sweep(bigint)'])
+  where to_regprocedure('"telepathine".take(uuid,jsonb,bigint)') is not null
+  union all select replace(signature, '(', suffix || '(') from unnest(array[
+    'abort(jsonb,bytea)',
+    'blob(jsonb,bytea)',
+    'depths(jsonb,bytea)',
+    'evict(jsonb,bytea)',
+    'has(jsonb,bytea)',
+    'list(jsonb,bytea)',
+    'peers(jsonb,bytea)',
+    'put_blob(jsonb,bytea)',
+    'read(jsonb,bytea)',
+    'read_group(jsonb,bytea)',
+    'record_changes(jsonb,bytea)',
+    'refund(jsonb,bytea)',
+    'replace(jsonb,bytea)',
+    'revive(jsonb,bytea)',
+    'rules(jsonb,bytea)',
+    'set_rule(jsonb,bytea)',
+    'stage(jsonb,bytea)',
+    'step(jsonb,bytea)',
+    'abort_some(jsonb,bytea)',
+    'empty_inbox(jsonb,bytea)',
+    'page_items(jsonb,bytea)',
+    'place(jsonb,bytea)',
+    'renew(jsonb,bytea)',
+    'use_items(jsonb,bytea)',
+    'admit("telepathine".inbox[],"telepathine".inbox[],boolean,bigint)',
+    'block_refusal()',
+    'call(text,text,bytea,text)',
+    'change(uuid,jsonb,bigint,bigint)',
+    'dedupe(jsonb,boolean,bigint)',
+    'dedupe_some(jsonb,bigint)',
+    'enqueue(text,bytea,text)',
+    'examine(text,boolean)',
+    'expire_blob(text)',
+    'find_head(bytea,bigint[])',
+    'follow_nudges(bigint)',
+    'forget(text[],integer,bigint)',
+    'let_go(text[])',
+    'link("telepathine".inbox,bigint)',
+    'lock(uuid,bigint[],jsonb,bigint)',
+    'nudge(text[])',
+    'parse(jsonb,bigint)',
+    'promote(text[],boolean,bigint)',
+    'raise_serials()',
+    'reconcile(uuid,uuid,text[])',
+    'release(text[],text[],bigint)',
+    'restore()',
+    'sweep(bigint)',
+    'sweep_blobs(bigint)',
+    'sweep_ids(bigint)',
+    'sweep_items(bigint)',
+    'take(uuid,uuid,jsonb,bigint)',
+    'take(uuid,uuid,jsonb,boolean,bigint)',
+    'try_insert_ids(text[])',
+    'unstage()',
+    'unstage_tokens(text[])',
+    'write_blob(text,jsonb,bytea,bigint)']) signature,
+    unnest(array[
+    '_4',
+    '_2',
+    '_3',
+    '_5']) suffix
+) listed(signature));
+
+for routine in
+  select present.oid, old.oid as old_id from pg_catalog.pg_proc present
+  left join pg_catalog.pg_proc old on old.pronamespace = schema_id
+    and old.proname = replace(present.proname, '_6', '_4')
+    and pg_get_function_arguments(old.oid) = pg_get_function_arguments(present.oid)
+    and pg_get_function_result(old.oid) is not distinct from pg_get_function_result(present.oid)
+  where present.pronamespace = schema_id and present.oid <> all(earlier)
+    and (old.oid = any(outdated) or present.proname in ('call_6', 'enqueue_6', 'place_6'))
+loop
+  execute regexp_replace(pg_get_functiondef(routine.oid), '_6[(]', '_4(');
+  outdated := array_remove(outdated, routine.old_id);
+end loop;
+
+for routine in select oid, proname, prokind from pg_catalog.pg_proc where oid = any(outdated) loop
+  if exists(select from pg_catalog.pg_depend
+    where refclassid = 'pg_catalog.pg_proc'::regclass and refobjid = routine.oid)
+  then
+    execute 'create or replace ' || case routine.prokind when 'p' then 'procedure' else 'function' end
+      || ' "telepathine".' || quote_ident(routine.proname) || '(' || pg_get_function_arguments(routine.oid) || ')'
+      || coalesce(' returns ' || pg_get_function_result(routine.oid), '') || ' ' || rejection;
   else
-    insert into "telepathine".dedupes as old (id, due) values (deduped, 0) on conflict (id) do update set due = old.due;
-    it := json_build_object('isInTransaction', refusal = "telepathine".block_refusal_6(),
-      'unknown', '[]'::json, 'token', (select * from "telepathine".stage_6(given, payload)));
+    execute 'drop routine ' || routine.oid::regprocedure;
   end if;
-end$$;
+end loop;
 
-create or replace procedure "telepathine".call_2(name text, args text, payload bytea, inout it text) language plpgsql as $$
-declare
-  unused text;
-begin
-  if current_setting('transaction_isolation') <> 'read committed' then
-    commit;
-    set transaction isolation level read committed;
-  end if;
-  case name
-  when 'use_items' then select string_agg(r::text, ',') into it from "telepathine".use_items_6(args::jsonb, payload) r;
-  when 'step' then select string_agg(r::text, ',') into it from "telepathine".step_6(args::jsonb, payload) r;
-  when 'put_blob' then select string_agg(r::text, ',') into it from "telepathine".put_blob_6(args::jsonb, payload) r;
-  when 'blob' then select string_agg(r::text, ',') into it from "telepathine".blob_6(args::jsonb, payload) r;
-  when 'place' then select string_agg(r::text, ',') into it from "telepathine".place_6(args::jsonb, payload) r;
-  when 'stage' then select string_agg(r::text, ',') into it from "telepathine".stage_6(args::jsonb, payload) r;
-  when 'renew' then select string_agg(r::text, ',') into it from "telepathine".renew_6(args::jsonb, payload) r;
-  when 'evict' then select string_agg(r::text, ',') into it from "telepathine".evict_6(args::jsonb, payload) r;
-  when 'peers' then select string_agg(r::text, ',') into it from "telepathine".peers_6(args::jsonb, payload) r;
-  when 'has' then select string_agg(r::text, ',') into it from "telepathine".has_6(args::jsonb, payload) r;
-  when 'abort' then select string_agg(r::text, ',') into it from "telepathine".abort_6(args::jsonb, payload) r;
-  when 'abort_some' then select string_agg(r::text, ',') into it from "telepathine".abort_some_6(args::jsonb, payload) r;
-  when 'revive' then select string_agg(r::text, ',') into it from "telepathine".revive_6(args::jsonb, payload) r;
-  when 'rules' then select string_agg(r::text, ',') into it from "telepathine".rules_6(args::jsonb, payload) r;
-  when 'set_rule' then select string_agg(r::text, ',') into it from "telepathine".set_rule_6(args::jsonb, payload) r;
-  when 'refund' then select string_agg(r::text, ',') into it from "telepathine".refund_6(args::jsonb, payload) r;
-  when 'empty_inbox' then select string_agg(r::text, ',') into it from "telepathine".empty_inbox_6(args::jsonb, payload) r;
-  when 'depths' then select string_agg(r::text, ',') into it from "telepathine".depths_6(args::jsonb, payload) r;
-  when 'list' then select string_agg(r::text, ',') into it from "telepathine".list_6(args::jsonb, payload) r;
-  when 'read' then select string_agg(r::text, ',') into it from "telepathine".read_6(args::jsonb, payload) r;
-  when 'read_group' then select string_agg(r::text, ',') into it from "telepathine".read_group_6(args::jsonb, payload) r;
-  when 'replace' then select string_agg(r::text, ',') into it from "telepathine".replace_6(args::jsonb, payload) r;
-  when 'record_changes' then select string_agg(r::text, ',') into it from "telepathine".record_changes_6(args::jsonb, payload) r;
-  when 'page_items' then select string_agg(r::text, ',') into it from "telepathine".page_items_6(args::jsonb, payload) r;
-  end case;
-  unused := set_config('client_min_messages', 'warning', true);
-  commit;
-  it := '[' || coalesce(it, '') || ']';
-  if octet_length(it) > 16384 then perform set_config('tcp_user_timeout', '10000', true); end if;
-end$$;
+execute 'create or replace function "telepathine".step(args jsonb, payload bytea) returns setof json ' || rejection;
+execute 'create or replace procedure "telepathine".call_2(name text, args text, payload bytea, inout it text) ' || rejection;
+execute 'create or replace procedure "telepathine".enqueue_2(args text, payload bytea, inout it text) ' || rejection;
+execute 'create or replace function "telepathine".place_2(args jsonb, payload bytea) returns setof json ' || rejection;
+execute 'create or replace procedure "telepathine".call_3(name text, args text, payload bytea, inout it text) ' || rejection;
+execute 'create or replace procedure "telepathine".enqueue_3(args text, payload bytea, inout it text) ' || rejection;
+execute 'create or replace function "telepathine".place_3(args jsonb, payload bytea) returns setof json ' || rejection;
+execute 'create or replace procedure "telepathine".call_5(name text, args text, payload bytea, inout it text) ' || rejection;
+execute 'create or replace procedure "telepathine".enqueue_5(args text, payload bytea, inout it text) ' || rejection;
+execute 'create or replace function "telepathine".place_5(args jsonb, payload bytea) returns setof json ' || rejection;
+end;
 
-create or replace function "telepathine".place_2(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".place_6(args, payload)$$;
-create or replace procedure "telepathine".enqueue_3(args text, payload bytea, inout it text) language plpgsql as $$
-declare
-  refusal text;
-  given jsonb := args;
-  deduped text := given->'jobs'->0->>'id';
-begin
-  begin commit; exception when invalid_transaction_termination then refusal := sqlerrm; end;
-  if deduped is null then
-    select json_build_object('isInTransaction', refusal = "telepathine".block_refusal_6(),
-      'unknown', coalesce(json_agg(r) filter (where json_typeof(r) = 'string'), '[]'),
-      'earlier', json_agg(r) filter (where json_typeof(r) = 'array') -> 0)
-    into it from "telepathine".stage_6(given, payload) r;
-  else
-    insert into "telepathine".dedupes as old (id, due) values (deduped, 0) on conflict (id) do update set due = old.due;
-    it := json_build_object('isInTransaction', refusal = "telepathine".block_refusal_6(),
-      'unknown', '[]'::json, 'token', (select * from "telepathine".stage_6(given, payload)));
-  end if;
-end$$;
-
-create or replace procedure "telepathine".call_3(name text, args text, payload bytea, inout it text) language plpgsql as $$
-declare
-  unused text;
-begin
-  if current_setting('transaction_isolation') <> 'read committed' then
-    commit;
-    set transaction isolation level read committed;
-  end if;
-  case name
-  when 'use_items' then select string_agg(r::text, ',') into it from "telepathine".use_items_6(args::jsonb, payload) r;
-  when 'step' then select string_agg(r::text, ',') into it from "telepathine".step_6(args::jsonb, payload) r;
-  when 'put_blob' then select string_agg(r::text, ',') into it from "telepathine".put_blob_6(args::jsonb, payload) r;
-  when 'blob' then select string_agg(r::text, ',') into it from "telepathine".blob_6(args::jsonb, payload) r;
-  when 'place' then select string_agg(r::text, ',') into it from "telepathine".place_6(args::jsonb, payload) r;
-  when 'stage' then select string_agg(r::text, ',') into it from "telepathine".stage_6(args::jsonb, payload) r;
-  when 'renew' then select string_agg(r::text, ',') into it from "telepathine".renew_6(args::jsonb, payload) r;
-  when 'evict' then select string_agg(r::text, ',') into it from "telepathine".evict_6(args::jsonb, payload) r;
-  when 'peers' then select string_agg(r::text, ',') into it from "telepathine".peers_6(args::jsonb, payload) r;
-  when 'has' then select string_agg(r::text, ',') into it from "telepathine".has_6(args::jsonb, payload) r;
-  when 'abort' then select string_agg(r::text, ',') into it from "telepathine".abort_6(args::jsonb, payload) r;
-  when 'abort_some' then select string_agg(r::text, ',') into it from "telepathine".abort_some_6(args::jsonb, payload) r;
-  when 'revive' then select string_agg(r::text, ',') into it from "telepathine".revive_6(args::jsonb, payload) r;
-  when 'rules' then select string_agg(r::text, ',') into it from "telepathine".rules_6(args::jsonb, payload) r;
-  when 'set_rule' then select string_agg(r::text, ',') into it from "telepathine".set_rule_6(args::jsonb, payload) r;
-  when 'refund' then select string_agg(r::text, ',') into it from "telepathine".refund_6(args::jsonb, payload) r;
-  when 'empty_inbox' then select string_agg(r::text, ',') into it from "telepathine".empty_inbox_6(args::jsonb, payload) r;
-  when 'depths' then select string_agg(r::text, ',') into it from "telepathine".depths_6(args::jsonb, payload) r;
-  when 'list' then select string_agg(r::text, ',') into it from "telepathine".list_6(args::jsonb, payload) r;
-  when 'read' then select string_agg(r::text, ',') into it from "telepathine".read_6(args::jsonb, payload) r;
-  when 'read_group' then select string_agg(r::text, ',') into it from "telepathine".read_group_6(args::jsonb, payload) r;
-  when 'replace' then select string_agg(r::text, ',') into it from "telepathine".replace_6(args::jsonb, payload) r;
-  when 'record_changes' then select string_agg(r::text, ',') into it from "telepathine".record_changes_6(args::jsonb, payload) r;
-  when 'page_items' then select string_agg(r::text, ',') into it from "telepathine".page_items_6(args::jsonb, payload) r;
-  end case;
-  unused := set_config('client_min_messages', 'warning', true);
-  commit;
-  it := '[' || coalesce(it, '') || ']';
-  if octet_length(it) > 16384 then perform set_config('tcp_user_timeout', '10000', true); end if;
-end$$;
-
-create or replace function "telepathine".place_3(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".place_6(args, payload)$$;
-create or replace procedure "telepathine".enqueue_4(args text, payload bytea, inout it text) language plpgsql as $$
-declare
-  refusal text;
-  given jsonb := args;
-  deduped text := given->'jobs'->0->>'id';
-begin
-  begin commit; exception when invalid_transaction_termination then refusal := sqlerrm; end;
-  if deduped is null then
-    select json_build_object('isInTransaction', refusal = "telepathine".block_refusal_6(),
-      'unknown', coalesce(json_agg(r) filter (where json_typeof(r) = 'string'), '[]'),
-      'earlier', json_agg(r) filter (where json_typeof(r) = 'array') -> 0)
-    into it from "telepathine".stage_6(given, payload) r;
-  else
-    insert into "telepathine".dedupes as old (id, due) values (deduped, 0) on conflict (id) do update set due = old.due;
-    it := json_build_object('isInTransaction', refusal = "telepathine".block_refusal_6(),
-      'unknown', '[]'::json, 'token', (select * from "telepathine".stage_6(given, payload)));
-  end if;
-end$$;
-
-create or replace procedure "telepathine".call_4(name text, args text, payload bytea, inout it text) language plpgsql as $$
-declare
-  unused text;
-begin
-  if current_setting('transaction_isolation') <> 'read committed' then
-    commit;
-    set transaction isolation level read committed;
-  end if;
-  case name
-  when 'use_items' then select string_agg(r::text, ',') into it from "telepathine".use_items_6(args::jsonb, payload) r;
-  when 'step' then select string_agg(r::text, ',') into it from "telepathine".step_6(args::jsonb, payload) r;
-  when 'put_blob' then select string_agg(r::text, ',') into it from "telepathine".put_blob_6(args::jsonb, payload) r;
-  when 'blob' then select string_agg(r::text, ',') into it from "telepathine".blob_6(args::jsonb, payload) r;
-  when 'place' then select string_agg(r::text, ',') into it from "telepathine".place_6(args::jsonb, payload) r;
-  when 'stage' then select string_agg(r::text, ',') into it from "telepathine".stage_6(args::jsonb, payload) r;
-  when 'renew' then select string_agg(r::text, ',') into it from "telepathine".renew_6(args::jsonb, payload) r;
-  when 'evict' then select string_agg(r::text, ',') into it from "telepathine".evict_6(args::jsonb, payload) r;
-  when 'peers' then select string_agg(r::text, ',') into it from "telepathine".peers_6(args::jsonb, payload) r;
-  when 'has' then select string_agg(r::text, ',') into it from "telepathine".has_6(args::jsonb, payload) r;
-  when 'abort' then select string_agg(r::text, ',') into it from "telepathine".abort_6(args::jsonb, payload) r;
-  when 'abort_some' then select string_agg(r::text, ',') into it from "telepathine".abort_some_6(args::jsonb, payload) r;
-  when 'revive' then select string_agg(r::text, ',') into it from "telepathine".revive_6(args::jsonb, payload) r;
-  when 'rules' then select string_agg(r::text, ',') into it from "telepathine".rules_6(args::jsonb, payload) r;
-  when 'set_rule' then select string_agg(r::text, ',') into it from "telepathine".set_rule_6(args::jsonb, payload) r;
-  when 'refund' then select string_agg(r::text, ',') into it from "telepathine".refund_6(args::jsonb, payload) r;
-  when 'empty_inbox' then select string_agg(r::text, ',') into it from "telepathine".empty_inbox_6(args::jsonb, payload) r;
-  when 'depths' then select string_agg(r::text, ',') into it from "telepathine".depths_6(args::jsonb, payload) r;
-  when 'list' then select string_agg(r::text, ',') into it from "telepathine".list_6(args::jsonb, payload) r;
-  when 'read' then select string_agg(r::text, ',') into it from "telepathine".read_6(args::jsonb, payload) r;
-  when 'read_group' then select string_agg(r::text, ',') into it from "telepathine".read_group_6(args::jsonb, payload) r;
-  when 'replace' then select string_agg(r::text, ',') into it from "telepathine".replace_6(args::jsonb, payload) r;
-  when 'record_changes' then select string_agg(r::text, ',') into it from "telepathine".record_changes_6(args::jsonb, payload) r;
-  when 'page_items' then select string_agg(r::text, ',') into it from "telepathine".page_items_6(args::jsonb, payload) r;
-  end case;
-  unused := set_config('client_min_messages', 'warning', true);
-  commit;
-  it := '[' || coalesce(it, '') || ']';
-  if octet_length(it) > 16384 then perform set_config('tcp_user_timeout', '10000', true); end if;
-end$$;
-
-create or replace function "telepathine".place_4(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".place_6(args, payload)$$;
-
-create or replace function "telepathine".evict(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".evict_6(args, payload)$$;
-create or replace function "telepathine".put_blob(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".put_blob_6(args, payload)$$;
-create or replace function "telepathine".blob(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".blob_6(args, payload)$$;
-create or replace function "telepathine".revive(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".revive_6(args, payload)$$;
 if is_new then
-create or replace function "telepathine".step(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".step_6(args, payload)$$;
-create or replace function "telepathine".peers(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".peers_6(args, payload)$$;
-create or replace function "telepathine".stage(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".stage_6(args, payload)$$;
-create or replace function "telepathine".has(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".has_6(args, payload)$$;
-create or replace function "telepathine".abort(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".abort_6(args, payload)$$;
-create or replace function "telepathine".rules(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".rules_6(args, payload)$$;
-create or replace function "telepathine".set_rule(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".set_rule_6(args, payload)$$;
-create or replace function "telepathine".refund(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".refund_6(args, payload)$$;
-create or replace function "telepathine".depths(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".depths_6(args, payload)$$;
-create or replace function "telepathine".list(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".list_6(args, payload)$$;
-create or replace function "telepathine".read(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".read_6(args, payload)$$;
-create or replace function "telepathine".read_group(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".read_group_6(args, payload)$$;
-create or replace function "telepathine".replace(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".replace_6(args, payload)$$;
-create or replace function "telepathine".record_changes(args jsonb, payload bytea) returns setof json language sql
-as $$select * from "telepathine".record_changes_6(args, payload)$$;
 insert into "telepathine".format select 1, '1.2.0' where not exists(select from "telepathine".format) on conflict do nothing;
 insert into "telepathine".counters
 select * from (values ('lock token', 0), ('removed records', (extract(epoch from clock_timestamp()) * 1000)::bigint), ('sweep', 0)) it(name, value)
@@ -2333,8 +2278,7 @@ for added in
   select case kind when 'S' then 'sequence ' else 'table ' end || id::regclass as name, false as is_procedure,
     (select relacl from pg_catalog.pg_class where relnamespace = schema_id and relname = case kind when 'S' then 'serials' else 'jobs' end) as rights
   from (select oid, relkind from pg_catalog.pg_class where relnamespace = schema_id and relkind in ('r', 'S') and oid <> all(earlier)) made(id, kind)
-  union all select 'routine ' || oid::regprocedure, prokind = 'p',
-    (select coalesce(proacl, acldefault('f', proowner)) from pg_catalog.pg_proc where pronamespace = schema_id and proname = 'step')
+  union all select 'routine ' || oid::regprocedure, prokind = 'p', function_rights
   from pg_catalog.pg_proc where pronamespace = schema_id and oid <> all(earlier)
 loop
   execute 'alter ' || added.name || ' owner to ' || owner_name;

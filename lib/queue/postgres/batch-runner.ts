@@ -114,7 +114,7 @@ export class BatchRunner {
     const { database, lease, keepMs } = this.#deps
     const isReconciliation = this.#isReconcileDue || lease.term === undefined
     const sweeps = this.#isSweepDue || undefined
-    const reconcileArgs = isReconciliation && { peers: [...lease.peers], is_renewed: true }
+    const reconcileArgs = isReconciliation && { peers: [...lease.peers] }
     const args = {
       process: lease.process,
       number: ++this.#batchNumber,

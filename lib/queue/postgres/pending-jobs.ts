@@ -20,7 +20,6 @@ export class PendingJobs implements BatchParticipant {
   addToBatch(args: BatchArguments): (events: BatchEvents) => void {
     this.#sentJobs = this.#jobs.take(({ token }) => token)
     args.jobs = this.#sentJobs.map(({ item }) => toJobArgument(item))
-    args.may_postpone = true
     return ({ dropped = [], orphan = [], added: [[firstId] = [Infinity]] = [], postponed }) => {
       if (postponed !== undefined) return this.#jobs.putBack(this.#sentJobs)
       const results = new Map<string, AddResult>()

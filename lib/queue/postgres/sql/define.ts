@@ -101,12 +101,6 @@ export function hasArg(field: string): string {
 }
 
 /**
- * An SQL condition that is true if the caller supports pagination with {@link nextPage}. Any other caller gets all rows
- * in one result.
- */
-export const isPaged = hasArg('is_paged')
-
-/**
  * Returns the SQL for the last row of a page, which contains the arguments for the next call. `changes` lists the names
  * and values of the arguments that differ.
  */
