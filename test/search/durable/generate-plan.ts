@@ -26,10 +26,23 @@ export function generatePlan(seed: number): Plan {
     leads: chosen.includes('lock'),
   }
   const kinds = shuffle(random, [...faults]).slice(0, oneOf(0, 1, 1, 2, 3, faults.length))
-  return {
-    world,
-    steps: new DurableStepGenerator(world, chosen, kinds, random.fork('steps')).generate(oneOf(20, 60, 150)),
+  const steps = new DurableStepGenerator(world, chosen, kinds, random.fork('steps')).generate(oneOf(20, 60, 150))
+  return { world, steps: randomChance(random, 0.5) ? withGroups(world, steps, random.fork('groups')) : steps }
+}
+
+/** Puts most jobs in groups, and adds concurrency limits: at the start, and now and then after a wait. */
+function withGroups(world: World, steps: readonly Step[], random: Random): Step[] {
+  const oneOf = <T>(...items: T[]): T => pick(random, items) as T
+  const share = (name: string): Step => {
+    const limits = { concurrency: oneOf(0, 0, 1, 3), groupConcurrency: oneOf(0, 1, 1, 2) }
+    return { op: 'share', name, ...limits, machine: random.below(world.machines) }
   }
+  const names = Object.keys(world.names)
+  const changed = steps.flatMap((step): Step[] => {
+    if (step.op === 'enqueue') return [{ ...step, group: oneOf('busy', 'busy', 'busy', 'quiet', 'rare', undefined) }]
+    return step.op === 'wait' && randomChance(random, 0.03) ? [step, share(oneOf(...names))] : [step]
+  })
+  return [...names.map(share), ...changed]
 }
 
 class DurableStepGenerator {

@@ -73,9 +73,11 @@ export class DurableHistory {
   readonly faults: FaultSpan[] = []
   /** Unexpected errors that the test programs received. */
   readonly errors: { readonly at: number; readonly message: string }[] = []
+  /** The results of comparing the group index with the jobs. */
+  readonly indexChecks: { readonly at: number; readonly faults: readonly string[] }[] = []
   /**
    * When the final, fault-free phase starts. From then on, no job name is paused or rate limited, and every machine has
-   * a running process.
+   * a running process. Concurrency limits stay in place, so that a leaked slot stalls jobs.
    */
   healedAt = Infinity
   endedAt = Infinity

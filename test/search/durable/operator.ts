@@ -1,9 +1,12 @@
 import type { TelepathineError } from '../../../lib/common/errors.js'
 import type { SimulatedProcess } from '../../../lib/common/time/clock.js'
 import { getPeerPort } from '../../../lib/peer/port.js'
+import { MemoryQueueState } from '../../../lib/queue/memory/connection.js'
 import type { Telepathine } from '../../../lib/telepathine.js'
-import { Dispatcher, openQueue, type MemoryQueue, type QueueFaults } from '../../../lib/work/index.js'
+import { Dispatcher, type QueueFaults } from '../../../lib/work/index.js'
+import { MemoryQueue } from '../../../lib/work/queues/memory-queue.js'
 import { Simulation } from '../../../simulation/simulation.js'
+import { embeddedIndexFaults } from '../../queue/fixtures/group-index.js'
 import { ActiveFaults } from '../active-faults.js'
 import { DurableHistory } from './history.js'
 import type { Fault, Plan, Step } from './plan.js'
@@ -22,13 +25,14 @@ const restartDelayMs = 300
 export const faultFreeMs = 30_000
 
 /** Runs a plan on an in-memory queue, then removes all faults and waits for the jobs to finish. */
-export async function executePlan(plan: Plan): Promise<DurableHistory> {
-  return new DurableOperator(plan, await openQueue('memory:', { keep: plan.world.keepMs })).run()
+export function executePlan(plan: Plan): Promise<DurableHistory> {
+  return new DurableOperator(plan).run()
 }
 
 class DurableOperator {
   readonly #plan: Plan
   readonly #sim: Simulation
+  readonly #store: MemoryQueueState
   readonly #context: DurableContext
   readonly #programs: DurableProgram[]
   /**
@@ -40,8 +44,10 @@ class DurableOperator {
   /** The faults that are currently active, by kind and machine. */
   readonly #activeFaults: ActiveFaults
 
-  constructor(plan: Plan, queue: MemoryQueue) {
+  constructor(plan: Plan) {
     const { world } = plan
+    this.#store = new MemoryQueueState(world.keepMs)
+    const queue = new MemoryQueue(this.#store)
     const sim = new Simulation({ peers: world.machines + 1, seed: world.seed })
     this.#plan = plan
     this.#sim = sim
@@ -75,7 +81,10 @@ class DurableOperator {
   async run(): Promise<DurableHistory> {
     const { history, world, tokens } = this.#context
     await this.#activeFaults.wait(1_000)
-    for (const step of this.#plan.steps) await this.#performStep(step)
+    for (const step of this.#plan.steps) {
+      await this.#performStep(step)
+      this.#checkIndex()
+    }
     // Wait for any stalls, shutdowns and commands that are still in flight.
     await this.#activeFaults.wait(16_000)
     for (let machine = 0; machine < world.machines; machine++) await this.#performStep({ op: 'start', machine })
@@ -93,8 +102,13 @@ class DurableOperator {
       for (let ms = 0; ms < settleTimeoutMs && isBusy(); ms += 2_000) await this.#activeFaults.wait(2_000)
       await this.#activeFaults.wait(faultFreeMs)
     }
+    this.#checkIndex()
     history.endedAt = this.#sim.now()
     return history
+  }
+
+  #checkIndex(): void {
+    this.#context.history.indexChecks.push({ at: this.#sim.now(), faults: embeddedIndexFaults(this.#store.table) })
   }
 
   async #performStep(step: Step): Promise<void> {

@@ -33,6 +33,7 @@ export interface JobStep {
    * depends on it.
    */
   readonly dedupe?: { readonly id: string; readonly replace: boolean }
+  readonly group?: string | undefined
   readonly expiresInMs?: number
   readonly takesMs: number
   /** The number of attempts that throw before one succeeds. */
@@ -63,6 +64,8 @@ export type Command =
   | { readonly op: 'pause' | 'resume'; readonly name: string }
   /** Sets a rate limit, or removes it if `perSecond` is 0. */
   | { readonly op: 'limit'; readonly name: string; readonly perSecond: number }
+  /** Sets the concurrency limits. 0 removes a limit. */
+  | { readonly op: 'share'; readonly name: string; readonly concurrency: number; readonly groupConcurrency: number }
   | { readonly op: 'lock'; readonly name: string; readonly takesMs: number; readonly wait: number }
 
 /** A lifecycle change or fault that affects one machine. */

@@ -102,6 +102,13 @@ export class DurableProgram {
         return work[command.op](command.name)
       case 'limit':
         return work.limit(command.name, command.perSecond || Infinity)
+      case 'share': {
+        const { name, concurrency, groupConcurrency } = command
+        return work.limit(name, {
+          concurrency: concurrency || Infinity,
+          groupConcurrency: groupConcurrency || Infinity,
+        })
+      }
       case 'lock':
         return this.queue.lock(command.name, (hold) => this.#holdLock(command.name, hold, command.takesMs), {
           wait: command.wait,
@@ -114,12 +121,13 @@ export class DurableProgram {
   }
 
   async #enqueue(step: JobStep): Promise<string> {
-    const { job, name, delay, attempts, priority, isKeyed, expiresInMs } = step
+    const { job, name, delay, attempts, priority, isKeyed, group, expiresInMs } = step
     const options = {
       delay,
       attempts,
       priority,
       backoff: 100,
+      group,
       ...(isKeyed && { key: `job ${job}` }),
       ...(step.dedupe && { dedupe: step.dedupe.id, replace: step.dedupe.replace }),
       ...(step.after.length > 0 && { after: step.after.map((each) => this.#context.tokens.get(each) as string) }),

@@ -17,6 +17,8 @@ export const rules = {
   successor: 'jobs of an id run one after the other',
   pause: 'no job of a paused name is begun',
   limit: 'no more jobs of a name begin than its limit allows',
+  concurrency: 'no more jobs of a name or of a group run at a time than the concurrency limits allow',
+  index: 'the group index has an entry for each ready or held job with a group, and no other',
   refuses: 'no job is begun after the stop() of its dispatcher, or after the drain of its peer',
   grace: 'a stop aborts a job at the earliest end of the named graces, and not before',
   times: 'a schedule gives a job for each of its times, and goes on after faults',

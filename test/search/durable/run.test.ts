@@ -57,7 +57,10 @@ const runsOf = (history: DurableHistory, id: string) =>
 const moved = (work: Execution, by: number) => Object.assign(work, { from: work.from + by, to: work.to + by })
 
 /** For each rule, a function that corrupts a valid history as a library bug would. */
-const planted: Record<Exclude<Rule, 'quarantine' | 'bystander'>, (history: DurableHistory) => unknown> = {
+const planted: Record<
+  Exclude<Rule, 'quarantine' | 'bystander' | 'concurrency'>,
+  (history: DurableHistory) => unknown
+> = {
   errors: (history) => history.errors.push({ at: 0, message: 'TypeError' }),
   stored: (history) =>
     history.outcomes.splice(
@@ -75,6 +78,7 @@ const planted: Record<Exclude<Rule, 'quarantine' | 'bystander'>, (history: Durab
   successor: (history) => moved(runOf(history, 9), -50),
   pause: (history) => moved(runOf(history, 4), -500),
   limit: (history) => moved(runOf(history, 6), -1_900) && moved(runOf(history, 5), -950),
+  index: (history) => history.indexChecks.push({ at: 0, faults: ['missing: lane'] }),
   times: (history) => history.handlers.splice(history.handlers.indexOf(runsOf(history, 'tick')[1]!), 1),
   missed: (history) => history.handlers.splice(history.handlers.indexOf(runsOf(history, 'tick')[4]!), 1),
   overlap: (history) => (runsOf(history, 'tock')[0]!.to += 4_000),
@@ -96,6 +100,21 @@ t.test("the model detects quarantined jobs that overlap, and a job failed by ano
     { code: 'ERR_PEER_LOST' },
   )
   t.strictSame(broken(), ['bystander'])
+})
+
+t.test('the model detects jobs that exceed a concurrency limit', async (t) => {
+  for (const limits of [
+    { concurrency: 1, groupConcurrency: 0 },
+    { concurrency: 0, groupConcurrency: 1 },
+  ]) {
+    const jobs = [0, 1].map((n) => job(n, { group: 'busy' }))
+    const steps = [{ op: 'share', machine: 0, name: 'a', ...limits } as const, wait(10), ...jobs]
+    const history = await executePlan({ world: plan.world, steps })
+    const broken = (): Rule[] => checkHistory(plan.world, history).findings.map(({ rule }) => rule)
+    t.strictSame(broken(), [])
+    moved(runOf(history, 1), -50)
+    t.strictSame(broken(), ['concurrency'])
+  }
 })
 
 t.test('catching up on missed scheduled runs is a violation unless the "missed" option allows it', async (t) => {

@@ -26,6 +26,7 @@ export function checkHistory(world: World, history: DurableHistory): DurableOutc
   const findings = new FindingCollector<Rule>(history.processes[0]?.from ?? 0)
   const { tally, check } = findings
   for (const { at, message } of history.errors) check('errors', false, at, () => message)
+  for (const { at, faults } of history.indexChecks) check('index', faults.length === 0, at, () => faults.join('; '))
   new JobModel(world, history, check).check()
   checkDedupes(world, history, check)
   checkSchedules(history, check)
