@@ -37,6 +37,17 @@ export class CallError extends TelepathineError {
   }
 }
 
+/** The error with which `enqueue` rejects a job whose `key` or `dedupe` ID is in use. Its code is `ERR_KEY_REUSED`. */
+export class DuplicateJobError extends TelepathineError {
+  /** The token of the job that has the key or ID. */
+  readonly token: string
+
+  constructor(message: string, token: string) {
+    super('ERR_KEY_REUSED', message)
+    this.token = token
+  }
+}
+
 /** An error thrown by a handler on another peer. It preserves the original name, message, code, data and causes. */
 export class RemoteError extends Error {
   /** The original error's `code`, or `undefined` if it had none. */

@@ -12,7 +12,7 @@ export type { DatabaseClient } from '../queue/engine.js'
 export type { DatabasePool } from '../queue/postgres/address.js'
 export { Queue, type QueueOptions } from '../queue/queue.js'
 export type { Store } from '../queue/stores/store.js'
-export { CallError, RemoteError } from './errors.js'
+export { CallError, DuplicateJobError, RemoteError } from './errors.js'
 export type { CallErrorDetails } from './errors.js'
 export type { MemoryQueue } from './queues/memory-queue.js'
 export { openQueue } from './queues/open-queue.js'
@@ -40,6 +40,7 @@ export type {
   GivenUp,
   Handler,
   JobInfo,
+  JobLimits,
   JobsOptions,
   JobsPage,
   JobStatus,

@@ -49,6 +49,9 @@ export function dedupeId(service: string, id: string): string {
   return keyedToken(`${service.length} ${service}`, id)
 }
 
+/** Hashes a job name and a `group`. Engines keep groups apart from `dedupe` IDs, so both can use the same hash. */
+export const groupId = dedupeId
+
 function timePrefix(nowMs: number): string {
   if (nowMs === lastPrefixTimeMs) return lastPrefix
   let [prefix, rest] = ['', timeOffset + Math.max(0, Math.floor(nowMs))]
