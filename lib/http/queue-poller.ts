@@ -74,8 +74,8 @@ export class QueuePoller<Info = QueueInfo> {
 }
 
 /**
- * Creates a poller for `work.overview()`, whose large counts can be lower bounds. The metrics use exact counts, but the
- * dashboard polls too often to afford them.
+ * Creates a poller for `work.overview()`, whose large counts can be lower bounds. The dashboard and the metrics share
+ * it. Only the metrics replace lower bounds with exact counts, because the dashboard polls too often to afford them.
  */
 export function createOverviewPoller(clock: Clock, work: Dispatcher): QueuePoller<QueueOverview> {
   return new QueuePoller(clock, {

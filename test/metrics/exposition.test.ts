@@ -29,7 +29,11 @@ function everything(peer: object): Family[] {
   const work = [
     ...workFamilies(() => port.getInstance(MessageRouter)),
     ...entityFamilies(() => undefined),
-    ...queueFamilies(() => undefined),
+    ...queueFamilies({
+      overview: { query: () => undefined },
+      exactCounts: { query: () => undefined },
+      clock: { wall: Date.now },
+    }),
   ]
   const shared = sharedFamilies(port.getInstance(SharedRegistry) as SharedRegistry)
   const own = [...peerFamilies(port.counters), ...problemFamilies(port.problems)]
