@@ -33,6 +33,7 @@ const idempotent = booleanParameter('X-Telepathine-Idempotent')
 const durable = booleanParameter('X-Telepathine-Durable')
 const delay = durationParameter('X-Telepathine-Delay-Ms', 0, 366 * dayMs)
 const attempts = integerParameter('X-Telepathine-Attempts', 1, 1_000)
+const group = stringParameter('X-Telepathine-Group')
 
 /** The headers of the routes that run a task. */
 export const taskHeaders: readonly Parameter[] = [
@@ -46,6 +47,7 @@ export const taskHeaders: readonly Parameter[] = [
   durable,
   delay,
   attempts,
+  group,
 ]
 
 /**
@@ -57,7 +59,7 @@ export const taskHeaders: readonly Parameter[] = [
 export function isDurableTask(work: Dispatcher, exchange: Exchange, name: string): boolean {
   const firstGiven = (...headers: Parameter[]) => headers.find((each) => exchange.get(each) !== undefined)?.name
   const isDurable = exchange.get(durable)
-  const queueHeader = isDurable === true ? `${durable.name}: true` : firstGiven(delay, attempts)
+  const queueHeader = isDurable === true ? `${durable.name}: true` : firstGiven(delay, attempts, group)
   // Any worker can take a job from the queue, so selecting a worker requires a direct call.
   const directHeader = isDurable === false ? `${durable.name}: false` : firstGiven(target, tags, select)
   if (queueHeader !== undefined && directHeader !== undefined) {
@@ -74,7 +76,12 @@ export function getEnqueueOptions(exchange: Exchange): EnqueueOptions {
     const remedy = `remove it, or make a direct call with ${durable.name}: false`
     throw ineffectiveParameter(timeout, 'on a task that is enqueued', remedy)
   }
-  return { key: exchange.get(key), delay: exchange.get(delay), attempts: exchange.get(attempts) }
+  return {
+    key: exchange.get(key),
+    delay: exchange.get(delay),
+    attempts: exchange.get(attempts),
+    group: exchange.get(group),
+  }
 }
 
 /**

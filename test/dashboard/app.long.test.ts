@@ -344,11 +344,13 @@ t.test('the queues view shows the progress of running jobs, and can pause and ca
   const work = new Dispatcher(a, { queue: await openFolder(t) })
   t.teardown(() => work.stop({ grace: 0 }))
   const token = await work.enqueue('report', 1, { key: 'k' })
-  await work.limit('report', 0.5)
+  await work.limit('report', { perSecond: 0.5, concurrency: 100, groupConcurrency: 1 })
   const { page, found } = await open(t, a)
   await page.getByRole('link', { name: 'queues' }).click()
   await page.getByRole('button', { name: 'report' }).click()
   await shows(page, '.value', 'Rate limit: 0.5 jobs per second.')
+  await shows(page, '.value', 'Concurrency limit: 100 jobs across all workers.')
+  await shows(page, '.value', 'Group concurrency limit: 1 job per group.')
   const button = (name: string) => page.getByRole('form', { name }).getByRole('button').click()
   await button('Pause report jobs')
   await shows(page, '.queues .row', 'reportpaused')
@@ -374,6 +376,21 @@ t.test('the queues view shows the progress of running jobs, and can pause and ca
   await button(`Cancel ${token}`)
   await t.rejects(work.outcome(token), { code: 'ERR_ABORTED' })
   await page.locator('.letters li').waitFor({ state: 'detached' })
+  t.strictSame(found, [])
+})
+
+t.test("the queues view shows a retrying job's previous error", async (t) => {
+  const a = await served(t)
+  const work = new Dispatcher(a, { queue: await openFolder(t) })
+  t.teardown(() => work.stop({ grace: 0 }))
+  work.serve('hook', () => Promise.reject(new Error('status 429')), { durable: true })
+  const token = await work.enqueue('hook', 1, { backoff: 3_600_000 })
+  const { page, found } = await open(t, a)
+  await page.getByRole('link', { name: 'queues' }).click()
+  await page.getByLabel('Find a job').fill(token)
+  await page.getByRole('button', { name: 'Find' }).click()
+  await shows(page, '.letters li', 'Previous attempt: ERR_HANDLER status 429')
+  t.strictSame(await flaws(page), [])
   t.strictSame(found, [])
 })
 
@@ -688,6 +705,8 @@ t.test('HTML in names and values from other peers is shown as plain text in ever
           unreadable: 0,
           isPaused: true,
           perSecond: 5,
+          concurrency: 100,
+          groupConcurrency: 5,
           otherQueues: '',
           workerCount: 0,
           workerNames: '',

@@ -27,6 +27,7 @@ interface SendOptions extends PeerCommandOptions {
   readonly waitTimeout?: number
   readonly delay?: number
   readonly attempts?: number
+  readonly group?: string
 }
 
 const jobOptionHint = '; add --job to send to a job that peers serve'
@@ -67,6 +68,9 @@ export function send(program: Command): void {
       new Option('--attempts <number>', 'maximum number of attempts; implies --durable (default: 5)')
         .argParser(integerInRange(1, 1_000))
         .implies({ durable: true }),
+    )
+    .addOption(
+      new Option('--group <group>', "the job's group, such as a tenant; implies --durable").implies({ durable: true }),
     )
     .option('--json', 'output as JSON, even if the result is a string')
     .addHelpText(
@@ -121,13 +125,14 @@ async function sendDurable(
   request: TaskRequest,
   options: SendOptions,
 ): Promise<void> {
-  const { delay, attempts, wait, json } = options
+  const { delay, attempts, group, wait, json } = options
   const headers = {
     ...request.headers,
     prefer: 'respond-async',
     'x-telepathine-durable': 'true',
     ...(delay !== undefined && { 'x-telepathine-delay-ms': String(delay * 1_000) }),
     ...(attempts !== undefined && { 'x-telepathine-attempts': String(attempts) }),
+    ...(group !== undefined && { 'x-telepathine-group': group }),
   }
   const job = { ...request, headers }
   if (wait) return sendAndWait(client, path, job, options)

@@ -10,9 +10,9 @@ const maxListedWorkers = 3
 export function printQueues(queues: readonly QueueOverview[]): void {
   const now = Date.now()
   const isAnyUnreadable = queues.some(({ unreadable }) => unreadable !== undefined)
-  const isAnyLimited = queues.some(({ isPaused, perSecond }) => isPaused ?? perSecond !== undefined)
+  const isAnyLimited = queues.some((queue) => formatLimits(queue) !== '')
   const rows = queues.map((queue) => {
-    const { name, waiting, unreadable = 0, isPaused, perSecond, oldestDueAt, atLeast } = queue
+    const { name, waiting, unreadable = 0, oldestDueAt, atLeast } = queue
     return [
       name,
       // Some queue engines don't report every count.
@@ -22,13 +22,21 @@ export function printQueues(queues: readonly QueueOverview[]): void {
       ...(isAnyUnreadable ? [String(unreadable)] : []),
       oldestDueAt === undefined ? (waiting > 0 ? '?' : '-') : formatShortAge(now - oldestDueAt),
       formatWorkers(queue),
-      ...(isAnyLimited
-        ? [[isPaused && 'paused', perSecond && `${perSecond}/s`].filter(Boolean).join(', ') || '-']
-        : []),
+      ...(isAnyLimited ? [formatLimits(queue) || '-'] : []),
     ]
   })
   const more = [...(isAnyUnreadable ? ['UNREADABLE'] : []), 'OLDEST', 'WORKERS', ...(isAnyLimited ? ['LIMIT'] : [])]
   printTable(['JOB', 'WAITING', 'DELAYED', 'RUNNING', 'DEAD', ...more], rows)
+}
+
+function formatLimits({ isPaused, perSecond, concurrency, groupConcurrency }: QueueOverview): string {
+  const limits = [
+    isPaused && 'paused',
+    perSecond && `${perSecond}/s`,
+    concurrency && `${concurrency} at a time`,
+    groupConcurrency && `${groupConcurrency} per group`,
+  ]
+  return limits.filter(Boolean).join(', ')
 }
 
 function formatWorkers({ workers }: QueueOverview): string {

@@ -80,6 +80,7 @@ function JobSummary({ job, isOpen }: JobProps) {
     <>
       {error && (
         <p>
+          {state !== 'dead' && state !== 'failed' && 'Previous attempt: '}
           <b>{error.code}</b> <Text of={(error.reason ?? error.message).slice(0, maxPreviewLength)} className="bad" />
         </p>
       )}

@@ -33,7 +33,7 @@ export function JobNamePanel({
 }) {
   const { mayWrite, reason } = useWriteAccess()
   const act = useActions()
-  const { key: name, isPaused, perSecond, workerCount: workers, workerNames } = row
+  const { key: name, isPaused, perSecond, concurrency, groupConcurrency, workerCount: workers, workerNames } = row
   const [first] = useState(() => defaultJobState(row))
   const [cleanups, setCleanups] = useState(0)
   const state = jobStates.find((each) => each === wanted) ?? first
@@ -67,6 +67,8 @@ export function JobNamePanel({
         )}
       </p>
       {perSecond !== null && <p>Rate limit: {plural(perSecond, 'job')} per second.</p>}
+      {concurrency !== null && <p>Concurrency limit: {plural(concurrency, 'job')} across all workers.</p>}
+      {groupConcurrency !== null && <p>Group concurrency limit: {plural(groupConcurrency, 'job')} per group.</p>}
       <ThroughputChart name={name} />
       {!mayWrite ? (
         <p class="faint">Jobs contain private data. {reason}</p>

@@ -22,6 +22,8 @@ const emptyQueueRow = {
   unreadable: 0,
   isPaused: false,
   perSecond: null,
+  concurrency: null,
+  groupConcurrency: null,
   otherQueues: '',
   workerCount: 0,
   workerNames: '',

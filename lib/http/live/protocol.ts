@@ -371,6 +371,10 @@ export interface QueueRow {
   readonly isPaused: boolean
   /** Maximum number of jobs started per second, or null if there is no limit. */
   readonly perSecond: number | null
+  /** Maximum number of running jobs across all workers, or null if there is no limit. */
+  readonly concurrency: number | null
+  /** Maximum number of running jobs in each group, or null if there is no limit. */
+  readonly groupConcurrency: number | null
   /** Comma-separated names of up to ten peers that serve this job name from a different queue. Usually empty. */
   readonly otherQueues: string
   /** Number of live peers that process these jobs. */

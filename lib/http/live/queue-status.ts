@@ -68,6 +68,7 @@ function rowPriority({ isUnserved, dead = 0, waiting }: QueueOverview): number {
 function toQueueRow(info: QueueOverview): QueueRow {
   const { name, waiting, delayed = null, running = null, dead = null, unreadable = 0 } = info
   const { isPaused = false, perSecond = null, workers, isUnserved, oldestDueAt = null, atLeast } = info
+  const { concurrency = null, groupConcurrency = null } = info
   const otherQueues = info.otherQueues?.slice(0, maxPeersPerRow).join(', ') ?? ''
   return {
     key: name,
@@ -78,6 +79,8 @@ function toQueueRow(info: QueueOverview): QueueRow {
     unreadable,
     isPaused,
     perSecond,
+    concurrency,
+    groupConcurrency,
     otherQueues,
     workerCount: workers.length,
     workerNames: workers.slice(0, maxPeersPerRow).join(', '),

@@ -79,9 +79,9 @@ export function jobRoutes(
       summary:
         'Calls a service with the JSON body as input, and returns the result. X-Telepathine-Select: all calls ' +
         'every worker and returns { results, errors, missing, complete }. Prefer: respond-async returns 202 ' +
-        'immediately, with a token for GET /jobs/{token}. X-Telepathine-Durable: true, X-Telepathine-Delay-Ms and ' +
-        'X-Telepathine-Attempts store the task in the queue, and return 202 with a token. Prefer: return=minimal ' +
-        'returns 204 once a worker has accepted the task.',
+        'immediately, with a token for GET /jobs/{token}. X-Telepathine-Durable: true, X-Telepathine-Delay-Ms, ' +
+        'X-Telepathine-Attempts and X-Telepathine-Group store the task in the queue, and return 202 with a token. ' +
+        'Prefer: return=minimal returns 204 once a worker has accepted the task.',
       ...commonTaskRouteFields,
       handler: (exchange) => handleTask(exchange, exchange.parameter('name')),
     },

@@ -1,5 +1,6 @@
 import { checkFlag } from '../../common/options.js'
-import type { DeadJob, DiscardOptions, Dispatcher, JobStatus, RemoteError } from '../../work/index.js'
+import { errorCodeOf } from '../../common/thrown.js'
+import type { DeadJob, DiscardOptions, Dispatcher, JobLimits, JobStatus, RemoteError } from '../../work/index.js'
 import { toNonRetryableError, toHTTPError, HTTPError } from '../errors.js'
 import type { Exchange } from '../exchange.js'
 import { preview } from '../live/preview.js'
@@ -26,9 +27,12 @@ const discardBody = optionsBody<{ name: string } & DiscardOptions>(
   ['name'],
 )
 const retryBody = optionsBody<{ name: string }>({ name: { type: 'string' } }, ['name'])
-const jobControlBody = optionsBody<{ isPaused?: unknown; perSecond?: number | null }>({
+const concurrencySchema = { type: ['integer', 'null'], minimum: 1, maximum: 1_000_000 }
+const jobControlBody = optionsBody<{ isPaused?: unknown } & { [Name in keyof JobLimits]?: number | null }>({
   isPaused: { type: 'boolean' },
   perSecond: { type: ['number', 'null'] },
+  concurrency: concurrencySchema,
+  groupConcurrency: concurrencySchema,
 })
 /** On a route that acts on all dead letters, `?token=` could be an attempt to select only one of them. */
 const jobSelection = { query: ['token'] }
@@ -107,21 +111,23 @@ export function queueRoutes(work: Dispatcher): Route[] {
       path: '/queues/:name*',
       writes: true,
       summary:
-        'Pauses, resumes or rate-limits a job name. isPaused sets whether its jobs are paused. perSecond sets how ' +
-        'many start per second across all workers; null removes the limit. Omitted fields are unchanged. GET ' +
-        '/queues returns both settings.',
+        'Pauses, resumes or limits a job name. isPaused sets whether its jobs are paused. Across all workers, ' +
+        'perSecond limits how many start per second, concurrency how many run at a time, and groupConcurrency how ' +
+        'many run in each group; null removes a limit. Omitted fields are unchanged. GET /queues returns these ' +
+        'settings.',
       requestBody: jobControlBody,
       responses: { 204: null },
       handler: async (exchange) => {
         const name = exchange.parameter('name')
-        const { isPaused = null, perSecond } = jobControlBody.read(await exchange.body())
+        const { isPaused = null, ...given } = jobControlBody.read(await exchange.body())
         if (isPaused !== null) checkFlag('option isPaused', isPaused)
         // JSON has no Infinity, so null means no limit.
-        if (perSecond !== undefined) await work.limit(name, perSecond ?? Infinity)
+        const limits = Object.entries(given).map(([field, value]) => [field, value ?? Infinity] as const)
+        if (limits.length > 0) await work.limit(name, Object.fromEntries(limits))
         try {
           if (isPaused !== null) await (isPaused ? work.pause(name) : work.resume(name))
         } catch (error) {
-          throw perSecond === undefined ? error : toNonRetryableError(error)
+          throw limits.length === 0 ? error : toNonRetryableError(error)
         }
         exchange.empty(204)
       },
@@ -207,21 +213,44 @@ function toJobRow({ input, result, error, ...rest }: Partial<JobStatus>, maxLeng
  * Resolves with the number of jobs retried.
  */
 async function retryAll(work: Dispatcher, name: string): Promise<number> {
-  const tried = new Set<string>()
-  let letters = await work.dead(name, { large: false })
   // Stop after as many retries as there are dead letters now, so that newly failing jobs can't prolong the loop.
   const maxRetries = (await work.queues()).find((each) => each.name === name)?.dead ?? Infinity
-  let count = 0
-  for (;;) {
-    const tokens = letters.map(({ token }) => token).filter((token) => !tried.has(token))
-    if (tokens.length === 0) return count
-    for (const token of tokens) tried.add(token)
-    try {
+  let [tried, count] = [0, 0]
+  try {
+    for await (const tokens of readDeadTokens(work, name)) {
+      tried += tokens.length
       count += (await Promise.all(tokens.map((token) => work.retry(token)))).filter(Boolean).length
-      if (tried.size >= maxRetries) return count
-      letters = await work.dead(name, { large: false })
-    } catch (error) {
-      throw toNonRetryableError(error)
+      if (tried >= maxRetries) break
     }
+  } catch (error) {
+    throw tried === 0 ? error : toNonRetryableError(error)
+  }
+  return count
+}
+
+/**
+ * Yields the tokens of a job name's dead letters in batches, each token once. It uses a cursor where possible, because
+ * a retried job that fails again returns to its old place in the list, and would hide those behind it.
+ */
+async function* readDeadTokens(work: Dispatcher, name: string): AsyncGenerator<string[]> {
+  let page = await work.jobs(name, { state: 'dead' }).catch((error: unknown) => {
+    if (errorCodeOf(error) !== 'ERR_OPTION') throw error
+  })
+  if (page === undefined) yield* readBrokerDeadTokens(work, name)
+  while (page !== undefined) {
+    yield page.jobs.map(({ token }) => token)
+    page = page.next === undefined ? undefined : await work.jobs(name, { state: 'dead', from: page.next })
+  }
+}
+
+/** Brokers don't support pagination, but they put a job that fails again at the end of the list. */
+async function* readBrokerDeadTokens(work: Dispatcher, name: string): AsyncGenerator<string[]> {
+  const seen = new Set<string>()
+  for (;;) {
+    const letters = await work.dead(name, { large: false })
+    const tokens = letters.map(({ token }) => token).filter((token) => !seen.has(token))
+    if (tokens.length === 0) return
+    for (const token of tokens) seen.add(token)
+    yield tokens
   }
 }

@@ -142,6 +142,20 @@ t.test('--pause, --resume and --per-second pause, resume and rate-limit the jobs
   t.match(await run('a/b', '--per-second', 'x'), { code: 2, stderr: /number greater than 0/ })
 })
 
+t.test('--concurrency and --group-concurrency set limits, which apply to the jobs from send --group', async (t) => {
+  const { peer, work, run } = await asked(t)
+  t.strictSame(await run('hook', '--concurrency', '9', '--group-concurrency', '1'), { code: 0, stdout: '', stderr: '' })
+  t.match((await run()).stdout, /^hook .* 9 at a time, 1 per group$/m)
+  t.match(await run('hook', '--concurrency', 'Infinity'), { code: 0 })
+  for (const text of ['0', '1.5', '1e999'])
+    t.match(await run('hook', '--group-concurrency', text), { code: 2, stderr: /integer from 1 to 1000000/ })
+  await work.enqueue('hook', 1, { group: 'a' })
+  const send = ['send', peer.name, 'hook', '--job', '--group', 'a']
+  t.match(await telepathine(t, send, { TELEPATHINE_TOKEN: token }), { code: 0 })
+  await new Promise((started) => work.serve('hook', () => new Promise(() => started(0)), { durable: true }))
+  t.match(await work.queues(), [{ waiting: 1, running: 1, concurrency: undefined, groupConcurrency: 1 }])
+})
+
 t.test('prints empty tables for a peer without a queue', async (t) => {
   const { name } = await served(t)
   const [all, dead] = await Promise.all([telepathine(t, ['queue', name]), telepathine(t, ['queue', name, 'x'])])

@@ -43,6 +43,8 @@ const cases: Readonly<Record<string, string>> = {
   'send :0 a --timeout 1 --target a --tag a --idempotent --key k': '',
   'send :0 a --durable --timeout 1': '--timeout with --durable',
   'send :0 a --delay 0 --target a': '--target with --delay',
+  'send :0 a --group g --target b': '--target with --group',
+  'queue :0 a --concurrency 1 --state dead': '--state with --concurrency',
   'send :0 a --attempts 1 --tag a': '--tag with --attempts',
   'send :0 a --attempts 1 --wait --wait-timeout 1 --key k': '',
   'send :0 a --wait': '--wait without --durable',

@@ -143,6 +143,8 @@ t.test('the feed shows queue depths from one shared query, and keeps updating if
     unreadable: 0,
     isPaused: false,
     perSecond: null,
+    concurrency: null,
+    groupConcurrency: null,
     otherQueues: '',
     workerCount: 0,
     workerNames: '',

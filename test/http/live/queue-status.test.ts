@@ -37,6 +37,8 @@ const row = {
   unreadable: 0,
   isPaused: false,
   perSecond: null,
+  concurrency: null,
+  groupConcurrency: null,
   otherQueues: '',
   workerCount: 2,
   workerNames: 'w:1, w:2',

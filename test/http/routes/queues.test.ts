@@ -2,6 +2,7 @@ import t from 'tap'
 import { Queue } from '../../../lib/queue/queue.js'
 import { Dispatcher } from '../../../lib/work/index.js'
 import { long } from '../../fixtures/long.js'
+import { until } from '../../fixtures/until.js'
 import { ManualEngine } from '../../queue/fixtures/manual.js'
 import { ask, served } from '../fixtures/ask.js'
 import { queued } from '../fixtures/queued.js'
@@ -73,12 +74,41 @@ t.test('a job name can be paused, resumed and rate-limited, even before it has j
   t.strictSame(await list(), [])
   for (const [json, message] of [
     [{ isPaused: 1, perSecond: 7 }, /^option isPaused must be true or false, got 1$/],
-    [{ isPaused: true, perSecond: 0 }, /^perSecond must be a number of at least 0.001, or Infinity .*, got 0$/],
+    [{ isPaused: true, perSecond: 0 }, /^option perSecond must be a number of at least 0.001, or Infinity .*, got 0$/],
     [{ paused: true }, /^unknown option paused: the nearest known is isPaused$/],
-    [5, /must be an object, got 5: known options are isPaused, perSecond$/],
+    [5, /must be an object, got 5: known options are isPaused, perSecond, concurrency, groupConcurrency$/],
+    [{ isPaused: true, perSecond: 1, concurrency: 0 }, /^option concurrency must be an integer from 1 to /],
   ] as const)
     t.match(await change(json), { status: 400, json: { error: { code: 'ERR_OPTION', message } } })
   t.strictSame(await list(), [], 'a rejected change has no effect')
+})
+
+t.test('concurrency limits can be set and removed, and apply to the group of an enqueued task', async (t) => {
+  const { peer, work } = await queued(t)
+  const change = (json: unknown) => ask(peer, '/queues/hook', { method: 'PUT', json })
+  const send = (group: string, more = {}) =>
+    ask(peer, '/jobs/hook', { method: 'POST', json: group, headers: { 'x-telepathine-group': group, ...more } })
+  t.match(await change({ concurrency: 9, groupConcurrency: 1 }), { status: 204 })
+  for (const group of ['a', 'a', 'b']) t.match(await send(group), { status: 202, json: { durable: true } })
+  t.match(await send(''), { status: 400 })
+  t.match(await send('a', { 'x-telepathine-durable': 'false' }), { status: 400 })
+  const started: string[] = []
+  work.serve('hook', (group: string) => new Promise(() => started.push(group)), { durable: true })
+  await until(() => started.includes('b'))
+  t.match((await ask(peer, '/queues')).json, [{ waiting: 1, running: 2, concurrency: 9, groupConcurrency: 1 }])
+  t.match(await change({ groupConcurrency: null }), { status: 204 })
+  await until(() => started.length === 3)
+  t.match((await ask(peer, '/queues')).json, [{ concurrency: 9, groupConcurrency: undefined }])
+})
+
+t.test("a retrying job's error requires the token, and has no stack unless the worker stores stacks", async (t) => {
+  const { peer, work } = await queued(t, { http: { token, private: false } })
+  work.serve('hook', () => Promise.reject(new Error('status 429')), { durable: true })
+  const job = await work.enqueue('hook', 1, { backoff: 3_600_000 })
+  await until(async () => (await work.job(job))?.state === 'delayed')
+  t.match(await ask(peer, `/jobs/${job}/status`), { status: 401 })
+  const { json } = await ask(peer, `/jobs/${job}/status`, { headers })
+  t.match(json, { state: 'delayed', error: { code: 'ERR_HANDLER', message: 'status 429', stack: undefined } })
 })
 
 t.test('an operation that the queue engine lacks returns 400 and names the engines that support it', async (t) => {
