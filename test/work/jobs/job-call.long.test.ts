@@ -66,6 +66,16 @@ t.test('PostgreSQL', { skip: noPostgres ?? false }, async (t) => {
     t.match(await work.job(await checkRetryAfter(t, work)), { state: 'delayed', error: { message: '429' } })
   })
 
+  await t.test('a waiting job that can no longer start does not make a new job a duplicate', async (t) => {
+    const { work } = await peerWith(t, await openQueue(await server.fresh()))
+    const options = { dedupe: 'id', duplicate: 'reject' } as const
+    await work.enqueue('hook', 'expired', { ...options, delay: 3_600_000, expiresAt: 1e11 })
+    const token = await work.enqueue('hook', 'new', options)
+    await t.rejects(work.enqueue('hook', 'duplicate', options), { token })
+    work.serve('hook', (input) => input, { durable: true })
+    t.equal(await work.outcome(token), 'new')
+  })
+
   await t.test('group and duplicate apply in a transaction', async (t) => {
     const url = await server.fresh()
     const { work } = await peerWith(t, await openQueue(url))

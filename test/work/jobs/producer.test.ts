@@ -34,6 +34,17 @@ t.test("a running job's successor is not a duplicate", async (t) => {
   await t.rejects(enqueue(), { code: 'ERR_KEY_REUSED', token })
 })
 
+t.test('a waiting job that can no longer start does not make a new job a duplicate', async (t) => {
+  const { crew } = await queuedCrew(1)
+  const work = crew.work(0)
+  const options = { dedupe: 'id', duplicate: 'reject' } as const
+  await work.enqueue('job', 'expired', { ...options, delay: 3_600_000, expiresAt: 1e11 })
+  const token = await work.enqueue('job', 'new', options)
+  await t.rejects(work.enqueue('job', 'duplicate', options), { token })
+  work.serve('job', (input) => input, { durable: true })
+  t.equal(await crew.value(work.outcome(token)), 'new')
+})
+
 t.test("the error for a canceled job's key has the token, and says that the job will never run", async (t) => {
   const { crew } = await queuedCrew(1)
   const work = crew.work(0)
