@@ -702,6 +702,11 @@ begin
       exception when no_data_found then
       end;
     end if;
+    if given->'needs_own_token' is not null and (waiting.attempt > latest.attempts or latest.expires <= now_ms)
+      and waiting.token is not null then
+      waiting.token := null;
+      latest.token := null;
+    end if;
   end if;
 
   if waiting.token is null then
@@ -724,7 +729,10 @@ begin
       state = case when job.due is not null then 'delayed' when since is null then 'ready' else 'blocked' end
     where token = job.token;
     if waiting.rank >= 11 then delete from grouped where id = waiting.id; end if;
-    if waiting.turn > 0 then delete from losses where id = waiting.id; end if;
+    if waiting.turn > 0 then
+      delete from losses where id = waiting.id;
+      delete from blobs where id = 'error-' || waiting.id;
+    end if;
     if latest.blob is not null then perform expire_blob_6(latest.blob); end if;
   else
     if job.blob is not null then perform expire_blob_6(job.blob); end if;
@@ -1133,8 +1141,8 @@ begin
     outcome bytea, attempt integer, delay bigint, is_paced boolean, holder uuid)
     where kind <> 'finish' order by token collate "C"
   loop
-    select state, service into job from jobs where token = given.token and id + 0 = given.id and turn = given.turn
-      and holder = coalesce(given.holder, me) and state || '' in ('held', 'ready') for update;
+    select state, service, attempt into job from jobs where token = given.token and id + 0 = given.id
+      and turn = given.turn and holder = coalesce(given.holder, me) and state || '' in ('held', 'ready') for update;
     if not found then
       if given.kind in ('bury', 'requeue') then return query select * from let_go_6(array[given.token]); end if;
       continue;
@@ -1142,10 +1150,17 @@ begin
       update jobs set state = 'dead', outcome = given.outcome, holder = null where token = given.token
       returning case when rank >= 11 then mirror_6(id, rank, state) end into unused;
       settled := array_append(settled, given.token);
+      if job.attempt > 1 then delete from blobs where id = 'error-' || given.id; end if;
     elsif given.kind = 'requeue' then
       update jobs set state = case when given.delay > 0 then 'delayed' else 'ready' end, holder = null,
         due = now_ms + 1 + given.delay, attempt = given.attempt where token = given.token
       returning case when rank >= 11 then mirror_6(id, rank, state) end into unused;
+      if given.outcome is not null then
+        insert into blobs values ('error-' || given.id, now_ms + given.delay + keep, given.outcome)
+        on conflict (id) do update set expires = excluded.expires, bytes = excluded.bytes;
+      elsif given.attempt > job.attempt then
+        delete from blobs where id = 'error-' || given.id;
+      end if;
       return next json_build_array('ready', job.service);
     elsif job.state <> 'held' then
       continue;
@@ -1244,6 +1259,7 @@ begin
         else rank end
     where token = any(tokens) returning service, case when rank >= 11 then mirror_6(id, rank, state) end)
   select json_build_array('ready', service) from freed group by service;
+  delete from blobs where id = any(array(select 'error-' || it from unnest(lost) it));
   insert into losses select unnest(lost) on conflict do nothing;
   requests := array(select id from locks where process = gone and id > coalesce((args->'from')::bigint, 0)
     order by process, id limit 1000);
@@ -1508,6 +1524,7 @@ begin
   update jobs set state = 'failed', outcome = payload, bytes = null, due = now_ms + (args->'keep')::bigint,
     expires = case when job.state = 'held' then now_ms + 10000 end
   where token = job.token returning case when rank >= 11 then mirror_6(id, rank, state) end into unused;
+  if job.attempt > 1 then delete from blobs where id = 'error-' || job.id; end if;
   if job.state = 'held' then return next json_build_array('ready', job.service); end if;
   return next json_build_array('aborted', job.bytes, job.holder is not null, args->'at');
   return next json_build_array('settled', job.token);

@@ -8,6 +8,7 @@ type ListedRow = [token: string, bytes: Hex, position?: string, attempt?: number
 
 export function createLists(pages: Database['pages'], lookups: JobLookups): Omit<EngineLists, 'survey'> {
   return {
+    lastError: (token) => lookups.lastError(token),
     page: async (service, state, limit, from, options) => {
       if (options?.isNewestFirst === true) return lookups.newestDead(service, limit, from)
       const args = { service: toHex(service), state, limit: limit + 1, from: from?.split('-').map(Number) }

@@ -2,6 +2,7 @@
 import { type FoundJob, maxHistoryScan, type JobPage } from '../engine.js'
 import type { SqlClient } from './database.js'
 import { byteaLiteral, selectJSON } from './select.js'
+import { errorBlobId } from './sql/blobs.js'
 import { maxResultBytes, maxRows } from './sql/define.js'
 import { hexToBytes, type Hex, hexToString } from './wire.js'
 
@@ -87,6 +88,14 @@ export class JobLookups {
       bytes = 0
     }
     return { jobs, next: rows.length > limit ? listed.at(-1)?.[1] : undefined }
+  }
+
+  async lastError(token: string): Promise<Uint8Array | undefined> {
+    const query = `select json_build_array((select bytes from @.blobs
+      where id = (select ${errorBlobId('jobs.id')} from @.jobs where token = wanted)))
+      from ${tokenRowsSql([token])} wanted`
+    const [[error] = [null]] = await selectJSON<[Hex | null]>(this.#sql, 'find', query)
+    return error === null ? undefined : hexToBytes(error)
   }
 
   /** Reads the jobs with these tokens in the given order, and omits any that don't exist. */

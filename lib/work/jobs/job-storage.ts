@@ -5,7 +5,6 @@ import type { Engine } from '../../queue/engine.js'
 import { isEngineFailure } from '../../queue/failures.js'
 import { toOwnedBytes } from '../../common/codec/values.js'
 import { CallError } from '../errors.js'
-import { AttemptErrors } from './attempt-errors.js'
 import { decodeOutcome, decodeStoredValue, maxInlineBytes, jobError, type StoredValue } from './job.js'
 import { newToken } from './token.js'
 import { encodePayload, getPayloadFormat } from '../wire/payload.js'
@@ -25,7 +24,6 @@ const maxRetryDelayMs = 5_000
  */
 export class JobStorage {
   readonly engine: Engine
-  readonly attemptErrors: AttemptErrors
   readonly #port: PeerPort
   readonly #maxPayloadBytes: number
   readonly #retryPolicy: RetryPolicy
@@ -47,7 +45,6 @@ export class JobStorage {
   /** @param failed called for each engine failure that causes a retry */
   constructor(engine: Engine, port: PeerPort, maxPayloadBytes: number, failed?: (error: Error) => void) {
     this.engine = engine
-    this.attemptErrors = new AttemptErrors(engine)
     this.#port = port
     this.#maxPayloadBytes = maxPayloadBytes
     this.#retryPolicy = {

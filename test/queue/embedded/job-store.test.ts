@@ -36,6 +36,19 @@ t.test('removes expired outcomes without scanning the unexpired ones', (t) => {
   t.end()
 })
 
+t.test("a retrying job's error is removed `keep` after its latest retry is due", (t) => {
+  const table = new UndoableTable()
+  const jobStore = new EmbeddedJobStore(table)
+  jobStore.add({ token: 'job', service: 's', bytes: new Uint8Array(1), delayMs: 0, priority: 0, isKeyed: false }, 0)
+  for (const delayMs of [0, 500_000])
+    jobStore.requeue(jobStore.take('s', 'me', 1)[0]!, 2, delayMs, 0, { bytes: Buffer.from('no'), keepMs: 1_000 })
+  jobStore.beginTransaction(500_999)
+  t.ok(jobStore.lastError('job'))
+  jobStore.beginTransaction(561_000)
+  t.strictSame([jobStore.lastError('job'), ...table.getRange({ start: ['error'], end: ['errorV'] })], [undefined])
+  t.end()
+})
+
 t.test('a failure is remembered for 30 days after its outcome has expired, and then removed', (t) => {
   const table = new UndoableTable()
   const jobStore = new EmbeddedJobStore(table)

@@ -16,6 +16,11 @@ const maxSweepBytes = 8 * maxResultBytes
 const chunkIdSql = (number: string): string => `name || ' ' || lpad((${number})::text, 6, '0')`
 const isChunkSql = `id > name and id < name || '!'`
 
+/** Returns the SQL for the ID of the blob that holds the error of a job's previous attempt. It has only one chunk. */
+export function errorBlobId(jobId: string): string {
+  return `'error-' || ${jobId}`
+}
+
 /** Writes one `BlobChunk`. */
 const writeBlobSql = defineHelper(
   'write_blob(name text, args jsonb, payload bytea, expiry bigint)',

@@ -1,5 +1,4 @@
 import t from 'tap'
-import type { Engine } from '../../../lib/queue/engine.js'
 import type { Call } from '../../../lib/work/index.js'
 import { forEver, queuedCrew } from '../fixtures/simulated.js'
 
@@ -7,7 +6,7 @@ const hourMs = 3_600_000
 
 /** Starts a producer and a worker. `steps` says what each successive attempt does: `hang`, or fail with that text. */
 async function scripted(steps: string[], keep = hourMs) {
-  const { crew, sim, queue, restart } = await queuedCrew(2, { keep })
+  const { crew, sim, restart } = await queuedCrew(2, { keep })
   const work = crew.work(0)
   const handler = (_: unknown, call: Call): unknown => {
     const step = steps.shift() ?? 'hang'
@@ -22,16 +21,7 @@ async function scripted(steps: string[], keep = hourMs) {
   }
   const crash = async (): Promise<void> => (sim.crash(1), sim.run(10_000))
   const recover = async (): Promise<void> => (restart(1).serve('hook', handler, { durable: true }), sim.run(3_000))
-  return { crew, sim, work, describe, crash, recover, engine: queue.of(crew.peer(1)).engine }
-}
-
-/** Returns the size of each blob that has been stored and not dropped. */
-function trackBlobs(engine: Engine): Map<string, number> {
-  const sizes = new Map<string, number>()
-  const [put, drop] = [engine.putBlob.bind(engine), engine.dropBlob.bind(engine)]
-  engine.putBlob = (id, bytes, ...rest) => (sizes.set(id, bytes.length), put(id, bytes, ...rest))
-  engine.dropBlob = (id) => (sizes.delete(id), drop(id))
-  return sizes
+  return { crew, sim, work, describe, crash, recover }
 }
 
 t.test("a retrying job shows the previous attempt's error for longer than keep, but has no outcome", async (t) => {
@@ -96,9 +86,7 @@ t.test('a job does not show the error of the job that it replaced', async (t) =>
 })
 
 t.test('a job does not show the error of an earlier job with its key', async (t) => {
-  const { crew, sim, work, describe, crash, engine } = await scripted(['old', 'hang'], 1_000)
-  const put = engine.putBlob.bind(engine)
-  engine.putBlob = (id, bytes) => put(id, bytes, true, hourMs)
+  const { crew, sim, work, describe, crash } = await scripted(['old', 'hang'], 1_000)
   const token = await work.enqueue('hook', 1, { key: 'k' })
   await sim.run(1_000)
   await crew.value(work.cancel(token))
@@ -109,47 +97,21 @@ t.test('a job does not show the error of an earlier job with its key', async (t)
   t.equal(await describe(token), 'waiting undefined')
 })
 
-for (const [how, putBlob] of [
-  ['fails', () => Promise.reject(new Error('disk full'))],
-  ['hangs', forEver],
-] as const) {
-  t.test(`the retry starts on time if storing the error ${how}`, async (t) => {
-    const { sim, work, describe, engine } = await scripted(['first'])
-    engine.putBlob = putBlob
-    const token = await work.enqueue('hook')
-    await sim.run(10_100)
-    t.equal(await describe(token), 'running undefined')
-  })
-}
-
-t.test('a job keeps one error, without data that is too large', async (t) => {
-  const { crew, sim, queue } = await queuedCrew(1)
+t.test('an error that is too large is shortened', async (t) => {
+  const { crew, sim } = await queuedCrew(1)
   const work = crew.work(0)
-  const sizes = trackBlobs(queue.of(crew.peer(0)).engine)
-  const fail = (_: unknown, call: Call): never => {
-    call.retryAfter(call.attempt < 200 ? 0 : hourMs)
-    throw Object.assign(new Error(`attempt ${call.attempt}`), { data: 'x'.repeat(100_000) })
+  const fail = (message: string, call: Call): never => {
+    call.retryAfter(hourMs)
+    throw Object.assign(new Error(message), { data: 'x'.repeat(100_000) })
   }
   work.serve('hook', fail, { durable: true })
-  const token = await work.enqueue('hook', 1, { attempts: 1_000 })
-  await sim.run(10_000)
-  t.match(await work.job(token), { error: { message: 'attempt 200' } })
-  t.strictSame(
-    [...sizes.values()].map((size) => size < 1_000),
-    [true],
-  )
-})
-
-t.test('errors are skipped while too many are waiting to be written', async (t) => {
-  const { sim, work, engine } = await scripted(Array.from({ length: 400 }, () => 'x'.repeat(8_000)))
-  const writes: (() => void)[] = []
-  engine.putBlob = () => new Promise((resolve) => writes.push(resolve))
-  await Promise.all(Array.from({ length: 399 }, () => work.enqueue('hook')))
-  await sim.run(1_000)
-  const count = writes.length
-  t.ok(count > 200 && count < 300, `${count} writes of 16 kB`)
-  for (const finish of writes) finish()
-  await work.enqueue('hook')
-  await sim.run(1_000)
-  t.equal(writes.length, count + 1)
+  for (const message of ['short', 'long€'.repeat(40_000)]) {
+    const token = await work.enqueue('hook', message)
+    await sim.run(1_000)
+    const { state, error } = (await work.job(token)) ?? {}
+    t.strictSame(
+      [state, error?.message.slice(0, 5), Reflect.get(error?.cause ?? {}, 'data')],
+      ['delayed', message.slice(0, 5), undefined],
+    )
+  }
 })
