@@ -7,8 +7,24 @@ import { describeMachine, withBackgroundLoad } from './machine.js'
 import type { Row } from './rows.js'
 import type { Result, Results } from './stored.js'
 
-/** Timeout for one script. The slowest takes about three minutes on two idle cores. */
-const scriptTimeoutMs = 480_000
+/** Timeout for one script. The slowest takes about seven minutes on two busy cores. */
+const scriptTimeoutMs = 900_000
+
+/**
+ * Selects rows by name. A name is a row's ID or, if no row has that ID, a script, which selects all of its rows. Also
+ * returns the names that are neither.
+ */
+export function selectRows(rows: readonly Row[], names: readonly string[]): { selected: Row[]; unknown: string[] } {
+  const rowsNamed = (name: string): Row[] => {
+    const byId = rows.filter(({ id }) => id === name)
+    return byId.length > 0 ? byId : rows.filter(({ script }) => script === name)
+  }
+  const named = new Set(names.flatMap(rowsNamed))
+  return {
+    selected: rows.filter((row) => named.has(row)),
+    unknown: names.filter((name) => rowsNamed(name).length === 0),
+  }
+}
 
 /** The rows of bench/RESULTS.md that a single run of a benchmark script measures. */
 export type RowGroup = readonly [Row, ...Row[]]

@@ -1,7 +1,7 @@
 import sinon from 'sinon'
 import t from 'tap'
 import { summarize } from '../../../bench/lib/sample.js'
-import { groupRows, measureGroup, extractOutcome } from '../../../bench/results/measure.js'
+import { groupRows, measureGroup, extractOutcome, selectRows } from '../../../bench/results/measure.js'
 import { renderResultsPage } from '../../../bench/results/pages.js'
 import { rows, type Row } from '../../../bench/results/rows.js'
 
@@ -16,6 +16,14 @@ t.test('comparisons that use the same part of the same benchmark script share on
   ]
   const groups = groupRows([row, ...others]).map((group) => group.map(({ id }) => id))
   t.strictSame(groups, [['row', 'rival'], ['part'], ['script']])
+})
+
+t.test("a script's name selects all of its rows, unless a row has the same name", async (t) => {
+  const all = [row, { ...row, id: 'second' }, ...['calls', 'call'].map((id) => ({ ...row, id, script: 'calls' }))]
+  const select = (...names: string[]): string[] => selectRows(all, names).selected.map(({ id }) => id)
+  t.strictSame(select('second', 'join'), ['row', 'second'])
+  t.strictSame(select('calls'), ['calls'])
+  t.strictSame(selectRows(all, ['join', 'typo', 'call']).unknown, ['typo'])
 })
 
 t.test('each row of the results table has a unique ID and label', async (t) => {
