@@ -74,6 +74,19 @@ export const alternatives = {
     packages: ['pg-boss'],
     how: 'with `LISTEN`; two workers that continuously fetch batches of 256, with 25 connections per process',
   },
+  pgBossGroups: {
+    title: 'pg-boss with groups',
+    packages: ['pg-boss'],
+    how:
+      '`groupConcurrency`, `LISTEN`/`NOTIFY`, `burstWhenBatchFull`, the shortest polling interval (0.5 s) and 25 ' +
+      'connections per process, with maintenance turned off. For latency, 8 workers fetch one job each. For ' +
+      'throughput, 2 workers fetch batches of 128, which was at least as fast as batches of 16, 64 or 256',
+  },
+  smallBacklog: {
+    title: '10,000 waiting jobs',
+    packages: [],
+    how: 'telepathine itself, with the same settings and a smaller backlog',
+  },
   graphile: {
     title: 'Graphile Worker',
     packages: ['graphile-worker'],

@@ -15,6 +15,8 @@ export interface Arguments {
   /** Number of repetitions, or undefined to use the script's default. */
   repetitions: number | undefined
   minutes: number | undefined
+  /** Number of waiting jobs in `bench/groups.ts`, or undefined to use its default. */
+  backlog: number | undefined
   /**
    * Whether to run the named part (scenario) of the benchmark script. If the command line names no parts, all of them
    * run.
@@ -33,6 +35,7 @@ export function readArguments(parts: readonly string[] = []): Arguments {
       quick: { type: 'boolean', default: false },
       repetitions: { type: 'string' },
       minutes: { type: 'string' },
+      backlog: { type: 'string' },
       only: { type: 'string', multiple: true },
       profile: { type: 'string' },
     },
@@ -53,6 +56,7 @@ export function readArguments(parts: readonly string[] = []): Arguments {
     quick,
     repetitions: values.repetitions === undefined ? (quick ? 1 : undefined) : Number(values.repetitions),
     minutes: values.minutes === undefined ? undefined : Number(values.minutes),
+    backlog: values.backlog === undefined ? undefined : Number(values.backlog),
     runsPart: (part) => positionals.length === 0 || positionals.includes(part),
     includesSystem: (system) =>
       (only === undefined || only.includes(system)) &&

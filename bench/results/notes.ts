@@ -8,6 +8,7 @@ export const topics = {
   usage: 'CPU and memory usage',
   messaging: 'Event and RPC throughput',
   jobs: 'Job throughput and latency',
+  groups: 'Job groups',
   stores: 'Store throughput',
   sessions: 'Session throughput',
   locks: 'Lock throughput',
@@ -176,6 +177,43 @@ export const jobDelay: Note = {
   tradeOff:
     "The extra latency is mostly overhead. Some of it comes from the queue's worker thread, which renews a job's " +
     'lease even while its handler blocks the event loop.',
+}
+
+export const quietGroup: Note = {
+  topic: 'groups',
+  title: 'Quiet group',
+  setup:
+    'Both use the same PostgreSQL server, which syncs every commit, and let each group run 5 jobs at a time. A busy ' +
+    'group starts with 10,000 jobs of 100 ms each, on a worker with 8 slots. A second process enqueues one job at a ' +
+    'time for another group. Each sample is the median time from enqueue to handler start for 25 such jobs, after a ' +
+    'warm-up of 300.',
+  tradeOff: "The only benefit is that the queue's worker thread renews a job's lease while the event loop is blocked.",
+}
+
+export const fullGroup: Note = {
+  topic: 'groups',
+  title: 'Full group',
+  setup:
+    'The server and the limit are the same. One process keeps a group at its limit, with a million jobs waiting. ' +
+    'Newer jobs with empty handlers belong to 100 other groups. In each round, a new worker with 256 slots runs ' +
+    '4,000 of them to warm up, and is then timed until another 4,000 have started. Two things favor pg-boss. The ' +
+    'benchmark runs `ANALYZE` before each round, without which pg-boss can get a query plan that reads the whole ' +
+    'backlog. And the full scan that it can run once a minute falls into the warm-up.',
+  tradeOff:
+    'Telepathine frees each slot as soon as its job finishes. A pg-boss worker holds all the slots of a batch until ' +
+    'the slowest job in it has finished.',
+}
+
+export const backlogCost: Note = {
+  topic: 'groups',
+  title: 'Cost per job',
+  setup:
+    'These rows compare telepathine with itself, so a ratio near 1 means that the cost is independent of the ' +
+    'backlog. The backlog is either one full group, as above, or groups of 10 jobs. The jobs that a round runs are ' +
+    'enqueued on top of it. The cost covers claiming a job and storing its outcome. Rows (with index entries) and ' +
+    "buffers come from PostgreSQL's statistics, and include opening the queue and the warm-up. In a directory, each " +
+    "lookup, scan and scanned entry is one read. CPU time covers the worker's process and its PostgreSQL connections.",
+  tradeOff: 'There is no benefit. A larger backlog has deeper indexes, and less of it fits in the caches.',
 }
 
 export const keyv: Note = {

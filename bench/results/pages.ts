@@ -39,7 +39,7 @@ measured alternately or at the same time, so that background load affects them e
 medians are within a factor of ${maxTieRatio} and one of them lies within the other's range.
 
 Telepathine is bundled the same way as in the package, and nothing is encrypted. All libraries run on the Node.js
-version shown below, although Graphile Worker and Keyv specify version 22 or later.
+version shown below, although Graphile Worker, pg-boss and Keyv specify version 22 or later.
 
 ${renderRuns(all)}
 

@@ -19,9 +19,24 @@ export interface Row extends notes.Note {
   readonly isInReadme?: true
 }
 
+const costLabels = { rows: 'Rows read', buffers: 'Buffers', reads: 'Table reads', cpu: 'CPU time' }
+
+/** The rows for one part of `bench/groups.ts`, which compare the cost per job with a large and a small backlog. */
+function backlogRows(part: string, setup: string, costs: readonly (keyof typeof costLabels)[]): Row[] {
+  return costs.map((cost) => ({
+    id: `groups-${part}-${cost}`,
+    label: `${costLabels[cost]} per job (${setup})`,
+    rival: 'smallBacklog',
+    script: 'groups',
+    part,
+    figureId: cost,
+    ...notes.backlogCost,
+  }))
+}
+
 /**
- * The rows of `npm run bench`. Each compares this library with an alternative for the same task, or with a raw TCP
- * stream.
+ * The rows of `npm run bench`. Each compares this library with an alternative for the same task, with a raw TCP stream,
+ * or with itself at a smaller size.
  */
 export const rows: readonly Row[] = [
   {
@@ -215,6 +230,27 @@ export const rows: readonly Row[] = [
     part: 'delay',
     ...notes.jobDelay,
   },
+  {
+    id: 'groups-wait',
+    label: 'Job latency of a quiet group behind a busy one (PostgreSQL)',
+    rival: 'pgBossGroups',
+    script: 'groups',
+    part: 'wait',
+    ...notes.quietGroup,
+  },
+  {
+    id: 'groups-rate',
+    label: 'Job throughput behind a full group of 1 million jobs (PostgreSQL)',
+    rival: 'pgBossGroups',
+    script: 'groups',
+    part: 'full',
+    figureId: 'rate',
+    ...notes.fullGroup,
+  },
+  ...backlogRows('full', 'PostgreSQL, 1 million jobs in a full group', ['rows', 'buffers', 'cpu']),
+  ...backlogRows('many', 'PostgreSQL, 1 million jobs in small groups', ['rows', 'buffers', 'cpu']),
+  ...backlogRows('full-directory', 'local directory, 1 million jobs in a full group', ['reads', 'cpu']),
+  ...backlogRows('many-directory', 'local directory, 1 million jobs in small groups', ['reads', 'cpu']),
   {
     id: 'keyv-get',
     label: 'Keyv read throughput (PostgreSQL, concurrency 1)',
