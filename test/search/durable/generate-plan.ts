@@ -26,8 +26,18 @@ export function generatePlan(seed: number): Plan {
     leads: chosen.includes('lock'),
   }
   const kinds = shuffle(random, [...faults]).slice(0, oneOf(0, 1, 1, 2, 3, faults.length))
-  const steps = new DurableStepGenerator(world, chosen, kinds, random.fork('steps')).generate(oneOf(20, 60, 150))
+  const generator = new DurableStepGenerator(world, chosen, kinds, random.fork('steps'))
+  const steps = withBoundedCatchUp(generator.generate(oneOf(20, 60, 150)))
   return { world, steps: randomChance(random, 0.5) ? withGroups(world, steps, random.fork('groups')) : steps }
+}
+
+/**
+ * Limits forward clock jumps to ten minutes if a schedule runs all of its missed times. A month's worth would be
+ * hundreds of thousands of jobs, which take hours to simulate and check.
+ */
+function withBoundedCatchUp(steps: Step[]): Step[] {
+  if (!steps.some((step) => step.op === 'schedule' && step.missed === 'all')) return steps
+  return steps.map((step) => (step.op === 'jump' ? { ...step, byMs: Math.min(step.byMs, 600_000) } : step))
 }
 
 /** Puts most jobs in groups, and adds concurrency limits: at the start, and now and then after a wait. */
