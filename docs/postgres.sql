@@ -801,6 +801,15 @@ begin
   return found;
 end$$;
 
+create function "telepathine".mirror_all_6(job_ids bigint[], job_state text) returns void language plpgsql as $$
+begin
+  if job_state in ('done', 'failed') then
+    delete from grouped where id = any(job_ids);
+  else
+    update grouped set state = job_state where id = any(job_ids);
+  end if;
+end$$;
+
 create function "telepathine".limits_differ_6(name bytea, share "telepathine".shares) returns boolean language plpgsql as $$
 begin
   return exists(select from shares where service = name
@@ -955,7 +964,7 @@ declare
   is_shared boolean;
   vacant bigint;
   picked record;
-  picked_ids bigint[];
+  indexed_ids bigint[];
   quarantined_group text;
   next_due bigint;
   overdue text[];
@@ -1046,7 +1055,7 @@ begin
     end if;
 
     places := '{}';
-    picked_ids := null;
+    indexed_ids := null;
     quarantined_group := null;
     if has_quarantined then
       select ctid, id, token, length(bytes) as size into job from jobs
@@ -1058,6 +1067,7 @@ begin
     end if;
     if has_quarantined then
       places := array[job.ctid];
+      indexed_ids := array[job.id];
       quarantined_group := (select grp from grouped where id = job.id);
       bytes_left := bytes_left - job.size;
       return next json_build_array('quarantined', job.token);
@@ -1069,7 +1079,7 @@ begin
       if not exists(select from rules where service = want.service
           and (is_paused or (per_second is not null and gap is null) or limits_differ_6(service, share))) then
         places := places || picked.places;
-        picked_ids := picked.ids;
+        indexed_ids := picked.ids || indexed_ids;
         bytes_left := picked.bytes_left;
       end if;
     else
@@ -1090,9 +1100,10 @@ begin
         is_parked = rank between 11 and 32,
         due = case when rank between 11 and 32 then now_ms else due end
       where ctid = any(places)
-      returning rank, id, token, turn, attempt, is_doubtful, bytes, case when rank >= 11 then mirror_6(id, rank, state) end)
+      returning rank, id, token, turn, attempt, is_doubtful, bytes)
     select json_build_array('job', want.at, token, id, turn, attempt, is_doubtful, gap is not null, bytes)
-    from held order by array_position(picked_ids, id), rank, id;
+    from held order by case when want.has_groups then array_position(indexed_ids, id) end, rank, id;
+    if indexed_ids is not null then perform mirror_all_6(indexed_ids, 'held'); end if;
     rows_left := rows_left - taken;
     if gap is not null and taken > 0 then
       update rules set last_start = first_start + (taken - 1) * gap, last_taker = me where service = want.service;
@@ -1119,6 +1130,7 @@ declare
   job record;
   answer jsonb;
   settled text[];
+  indexed_ids bigint[];
   unused boolean;
   finishes jsonb := (select jsonb_object_agg(it->>'token', it) from jsonb_array_elements(changes) it
     where it->>'kind' = 'finish');
@@ -1128,8 +1140,10 @@ begin
     update jobs set state = case when (finishes->token->'is_success')::boolean then 'done' else 'failed' end,
       outcome = (finishes->token->>'outcome')::bytea, bytes = null, holder = null, due = now_ms + keep
     where token = any(finished) and id + 0 = (finishes->token->'id')::bigint
-      and state || '' in ('held', 'ready', 'delayed', 'blocked') returning token, case when rank >= 11 then mirror_6(id, rank, state) end)
-  select coalesce(array_agg(token), '{}') into settled from ended;
+      and state || '' in ('held', 'ready', 'delayed', 'blocked') returning token, id, rank)
+  select coalesce(array_agg(token), '{}'), array_agg(id) filter (where rank >= 11)
+  into settled, indexed_ids from ended;
+  if indexed_ids is not null then perform mirror_all_6(indexed_ids, 'done'); end if;
   if cardinality(settled) < cardinality(finished) then
     return query select json_build_array('answer', token, 'dead') from jobs
     where token = any(finished) and id + 0 = (finishes->token->'id')::bigint and state || '' in ('dead');

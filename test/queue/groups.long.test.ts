@@ -1,6 +1,5 @@
 import t, { type Test } from 'tap'
 import { schemaSql } from '../../lib/queue/postgres/schema.js'
-import { mirrored } from '../../lib/queue/postgres/sql/groups.js'
 import { functionsVersion, toDedupedArgument, toJobArgument } from '../../lib/queue/postgres/wire.js'
 import { fileTimeoutMs } from '../fixtures/limits.js'
 import { until } from '../fixtures/until.js'
@@ -71,17 +70,15 @@ t.test('job groups on PostgreSQL', { skip: noPostgres ?? false }, async (t) => {
 
   await t.test('every change of state reaches the group index, and each planted omission is found', async (t) => {
     await t.test('without an omission', (t) => t.resolves(changeEveryState(t, newSchema())))
-    const call = mirrored.replace('#', `_${functionsVersion}`)
-    const count = schemaSql('any').split(call).length - 1
+    const calls = /(?<=then )(?:perform )?mirror(?:_all)?_\d+\(.*?\)/g
+    const count = schemaSql('any').match(calls)?.length ?? 0
     t.ok(count > 10)
     for (let omitted = 0; omitted < count; omitted++) {
       await t.test(`omission ${omitted}`, async (t) => {
         const schema = newSchema()
         let at = 0
-        await sql(
-          server.url,
-          schemaSql(schema.name).replaceAll(call, () => (at++ === omitted ? 'null::boolean' : call)),
-        )
+        const omit = (call: string): string => (at++ !== omitted ? call : call.startsWith('perform') ? 'null' : 'false')
+        await sql(server.url, schemaSql(schema.name).replaceAll(calls, omit))
         await t.rejects(changeEveryState(t, schema), /the index is wrong/)
       })
     }
