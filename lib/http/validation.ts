@@ -1,3 +1,4 @@
+import { isUtf8 } from 'node:buffer'
 import type { IncomingHttpHeaders } from 'node:http'
 import { describeValue } from '../common/arguments.js'
 import { HTTPError } from './errors.js'
@@ -35,9 +36,15 @@ export function parseParameters(
     const rule = rules.get(name)
     if (rule === undefined && (!name.startsWith(headerPrefix) || route.ignores?.includes('headers'))) continue
     if (rule === undefined || rule === 'rejected') throw unsupportedHeaderError(route, name)
-    values.set(rule, rule.parse(String(headers[name])))
+    values.set(rule, rule.parse(decodeHeader(String(headers[name]))))
   }
   return values
+}
+
+/** Node.js reads a header as Latin-1, which is what `fetch` sends. Other clients, such as curl, send UTF-8. */
+function decodeHeader(text: string): string {
+  const bytes = Buffer.from(text, 'latin1')
+  return isUtf8(bytes) ? bytes.toString() : text
 }
 
 /** Creates the error for a parameter that would have no effect in combination with the rest of the request. */

@@ -102,8 +102,13 @@ export class PeerClient {
   async #sendRequest(path: string, options: PeerRequest): Promise<IncomingMessage> {
     const { json, upload, signal } = options
     const body = json === undefined ? undefined : Buffer.from(JSON.stringify(json))
+    // Node.js writes each character of a header as one byte, except that with `Expect` it encodes them as UTF-8 again.
+    const headers = Object.entries(options.headers ?? {}).map(
+      ([name, text]) => [name, Buffer.from(text).toString('latin1')] as const,
+    )
+    const isASCII = headers.every(([name, text]) => text === options.headers?.[name])
     // With `Expect: 100-continue`, the peer can reject a large request before its body is sent.
-    const isLarge = (upload?.bytes ?? body?.length ?? 0) > expectContinueAboveBytes
+    const isLarge = isASCII && (upload?.bytes ?? body?.length ?? 0) > expectContinueAboveBytes
     const { host, port, path: root = '' } = this.#address
     const idleTimeoutMs = upload ? this.#uploadIdleTimeoutMs : this.#idleTimeoutMs
     // Load `node:http` lazily, because `--help` doesn't need it.
@@ -115,7 +120,7 @@ export class PeerClient {
       agent: false,
       timeout: idleTimeoutMs,
       headers: {
-        ...options.headers,
+        ...Object.fromEntries(headers),
         ...(this.#token !== undefined && { authorization: `Bearer ${this.#token}` }),
         ...(body && { 'content-type': 'application/json', 'content-length': body.length }),
         ...(upload && { 'content-type': upload.type, 'content-length': upload.bytes }),

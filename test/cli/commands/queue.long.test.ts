@@ -149,11 +149,13 @@ t.test('--concurrency and --group-concurrency set limits, which apply to the job
   t.match(await run('hook', '--concurrency', 'Infinity'), { code: 0 })
   for (const text of ['0', '1.5', '1e999'])
     t.match(await run('hook', '--group-concurrency', text), { code: 2, stderr: /integer from 1 to 1000000/ })
-  await work.enqueue('hook', 1, { group: 'a' })
-  const send = ['send', peer.name, 'hook', '--job', '--group', 'a']
-  t.match(await telepathine(t, send, { TELEPATHINE_TOKEN: token }), { code: 0 })
+  await work.enqueue('hook', 1, { group: '東京' })
+  for (const input of ['1', `"${'x'.repeat(100_000)}"`]) {
+    const send = ['send', peer.name, 'hook', input, '--job', '--group', '東京']
+    t.match(await telepathine(t, send, { TELEPATHINE_TOKEN: token }), { code: 0 })
+  }
   await new Promise((started) => work.serve('hook', () => new Promise(() => started(0)), { durable: true }))
-  t.match(await work.queues(), [{ waiting: 1, running: 1, concurrency: undefined, groupConcurrency: 1 }])
+  t.match(await work.queues(), [{ waiting: 2, running: 1, concurrency: undefined, groupConcurrency: 1 }])
 })
 
 t.test('prints empty tables for a peer without a queue', async (t) => {

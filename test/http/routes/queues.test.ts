@@ -83,6 +83,25 @@ t.test('a job name can be paused, resumed and rate-limited, even before it has j
   t.strictSame(await list(), [], 'a rejected change has no effect')
 })
 
+t.test('a group or key that is not ASCII is the same as in the library, in UTF-8 or Latin-1', async (t) => {
+  const { peer, work } = await queued(t)
+  await work.limit('hook', { groupConcurrency: 1 })
+  for (const [name, encoding] of [
+    ['müller', 'latin1'],
+    ['müller', 'utf8'],
+    ['東京', 'utf8'],
+  ] as const) {
+    const text = Buffer.from(name, encoding).toString('latin1')
+    const send = (headers: object) =>
+      ask(peer, '/jobs/hook', { method: 'POST', json: 1, headers: { 'x-telepathine-group': text, ...headers } })
+    const token = await work.enqueue('hook', 1, { group: name, key: name })
+    t.match(await send({ 'idempotency-key': text }), { json: { token } })
+    t.match(await send({}), { status: 202 })
+  }
+  await new Promise((started) => work.serve('hook', () => new Promise(() => started(0)), { durable: true }))
+  t.match(await work.queues(), [{ waiting: 3, running: 2 }])
+})
+
 t.test('concurrency limits can be set and removed, and apply to the group of an enqueued task', async (t) => {
   const { peer, work } = await queued(t)
   const change = (json: unknown) => ask(peer, '/queues/hook', { method: 'PUT', json })
