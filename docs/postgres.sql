@@ -172,6 +172,14 @@ create table "telepathine".grouped (
 create index grouped_ready on "telepathine".grouped (service, rank, grp, id) where state = 'ready';
 create index grouped_held on "telepathine".grouped (service, grp) where state = 'held';
 
+create table "telepathine".vacating (
+  service bytea,
+  token text collate "C",
+  grp text collate "C",
+  expires bigint not null,
+  primary key (service, token)
+);
+
 create table "telepathine".shares (
   service bytea primary key,
   concurrency integer,
@@ -816,11 +824,22 @@ begin
     and (concurrency, group_concurrency) is distinct from (share.concurrency, share.group_concurrency));
 end$$;
 
+create function "telepathine".keep_slot_6(job "telepathine".jobs, now_ms bigint) returns void language plpgsql as $$
+begin
+  if not exists(select from shares where service = job.service and coalesce(concurrency, group_concurrency) is not null)
+  then return; end if;
+  delete from vacating where ctid = any(array(
+    select ctid from vacating where service = job.service and expires <= now_ms for update skip locked));
+  insert into vacating values (job.service, job.token, (select grp from grouped where id = job.id), now_ms + 10000)
+  on conflict (service, token) do update set grp = excluded.grp, expires = excluded.expires;
+end$$;
+
 create function "telepathine".vacancies_6(share "telepathine".shares) returns bigint language plpgsql as $$
 begin
   if share.concurrency is null then return null; end if;
   return share.concurrency - (select count(*) from (
-    select from jobs where state = 'held' and service = share.service limit share.concurrency) held);
+    select from jobs where state = 'held' and service = share.service limit share.concurrency) held)
+    - (select count(*) from vacating where service = share.service and expires > (extract(epoch from clock_timestamp()) * 1000)::bigint);
 end$$;
 
 create function "telepathine".group_vacancies_6(share "telepathine".shares, name text) returns integer language plpgsql as $$
@@ -828,7 +847,7 @@ begin
   if share.group_concurrency is null or coalesce(name, '') = '' then return 1000; end if;
   return share.group_concurrency - (select count(*) from (
     select from grouped where service = share.service and grp = name collate "C" and state = 'held'
-    limit share.group_concurrency) held);
+    limit share.group_concurrency) held) - (select count(*) from vacating where service = share.service and expires > (extract(epoch from clock_timestamp()) * 1000)::bigint and grp = name collate "C");
 end$$;
 
 create function "telepathine".has_open_group_6(share "telepathine".shares) returns boolean language plpgsql as $$
@@ -1115,10 +1134,19 @@ begin
   end loop;
 end$$;
 
+create function "telepathine".vacate_6(tokens text[]) returns setof json language plpgsql as $$
+begin
+  return query with freed as (delete from vacating where ctid = any(array(
+    select (select ctid from vacating where service = jobs.service and token = jobs.token for update skip locked)
+    from jobs where token = any(tokens))) returning service)
+  select json_build_array('ready', service) from freed group by service;
+end$$;
+
 create function "telepathine".let_go_6(tokens text[]) returns setof json language plpgsql as $$
 declare
   ended text[];
 begin
+  return query select * from vacate_6(tokens);
   with it as (update jobs set expires = null where token = any(tokens) and state || '' in ('failed') and holder is not null
     returning token) select array_agg(token) into ended from it;
   if ended is not null then return query select * from nudge_6(ended); end if;
@@ -1159,6 +1187,7 @@ begin
       and turn = given.turn and holder = coalesce(given.holder, me) and state || '' in ('held', 'ready') for update;
     if not found then
       if given.kind in ('bury', 'requeue') then return query select * from let_go_6(array[given.token]); end if;
+      if given.kind = 'vacate' then return query select * from vacate_6(array[given.token]); end if;
       continue;
     elsif given.kind = 'bury' then
       update jobs set state = 'dead', outcome = given.outcome, holder = null where token = given.token
@@ -1535,11 +1564,11 @@ begin
   if not found or job.state in ('done', 'failed') or (job.state = 'dead') <> (args->'is_dead')::boolean then
     return;
   end if;
+  if job.state = 'held' then perform keep_slot_6(job, now_ms); end if;
   update jobs set state = 'failed', outcome = payload, bytes = null, due = now_ms + (args->'keep')::bigint,
     expires = case when job.state = 'held' then now_ms + 10000 end
   where token = job.token returning case when rank >= 11 then mirror_6(id, rank, state) end into unused;
   if job.attempt > 1 then delete from blobs where id = 'error-' || job.id; end if;
-  if job.state = 'held' then return next json_build_array('ready', job.service); end if;
   return next json_build_array('aborted', job.bytes, job.holder is not null, args->'at');
   return next json_build_array('settled', job.token);
   return query select * from nudge_6(array[job.token]);

@@ -243,20 +243,13 @@ export class JobModel {
   #checkConcurrency(name: string, runs: readonly Execution[]): void {
     const calls = this.#history.callsOf('share').filter(({ command }) => command.name === name)
     const jobOf = ({ subject }: Execution) => (this.#enqueues.get(subject as number) as CommandCall<JobStep>).command
-    // A cancellation frees the job's slot before its handler is told. Deduplicated jobs share their token.
-    const canceled = this.#history.callsOf('cancel').filter(({ response }) => response?.value !== false)
-    const mayBeCanceled = (run: Execution, at: number): boolean =>
-      canceled.some(({ command: { job }, from }) => {
-        const target = this.#enqueues.get(job)?.command
-        return from <= at && (job === run.subject || (target?.dedupe && target.dedupe.id === jobOf(run).dedupe?.id))
-      })
     for (const { call, until } of settingsInEffect(calls, (it) => `${it.concurrency} ${it.groupConcurrency}`)) {
       const { concurrency, groupConcurrency } = call.command
       for (const run of runs.filter((each) => each.from < until && this.#wasDispatchedAfter(each, call.to))) {
         const { group } = jobOf(run)
         const at = run.from
-        if (mayBeCanceled(run, at) || this.#history.hadFault(['stall'], call.from, at, run.by.machine)) continue
-        const others = runs.slice(0, runs.indexOf(run)).filter((it) => it.to > at && !mayBeCanceled(it, at))
+        if (this.#history.hadFault(['stall'], call.from, at, run.by.machine)) continue
+        const others = runs.slice(0, runs.indexOf(run)).filter((it) => it.to > at)
         const inGroup = others.filter((it) => group !== undefined && jobOf(it).group === group)
         const holds = others.length < (concurrency || Infinity) && inGroup.length < (groupConcurrency || Infinity)
         const describe = () => `job ${run.subject} began while jobs ${others.map((it) => it.subject).join()} ran`
