@@ -850,6 +850,20 @@ begin
     limit share.group_concurrency) held) - (select count(*) from vacating where service = share.service and expires > (extract(epoch from clock_timestamp()) * 1000)::bigint and grp = name collate "C");
 end$$;
 
+create function "telepathine".skip_full_6(share "telepathine".shares, at_rank integer, from_group text, to_group text) returns text language plpgsql as $$
+begin
+  return coalesce((
+    select case when gap.has_job then previous else grp end from (
+      select grp, lag(grp, 1, from_group collate "C") over (order by grp) as previous,
+        lead(grp) over (order by grp) is null as is_last
+      from grouped where service = share.service and state = 'held'
+        and grp > from_group collate "C" and grp <= to_group collate "C"
+      group by grp having count(*) >= share.group_concurrency) full_group
+    left join lateral (select true as has_job from grouped where service = share.service and state = 'ready'
+      and rank = at_rank and grp > previous and grp < full_group.grp order by grp limit 1) gap on true
+    where gap.has_job or is_last order by grp limit 1), from_group);
+end$$;
+
 create function "telepathine".has_open_group_6(share "telepathine".shares) returns boolean language plpgsql as $$
 declare
   at_rank smallint := 0;
@@ -864,6 +878,7 @@ begin
       if not found then return false; end if;
     end if;
     if group_vacancies_6(share, at_group) > 0 then return true; end if;
+    at_group := skip_full_6(share, at_rank, at_group, '~');
   end loop;
 end$$;
 
@@ -913,6 +928,10 @@ begin
         at_group := coalesce(at_group, '');
         after_id := 0;
         vacant := group_vacancies_6(share, at_group) - cardinality(array_positions(claimed, at_group));
+        if vacant <= 0 then
+          at_group := skip_full_6(share, at_rank + 33, at_group,
+            case when has_wrapped then final_group else '~' end);
+        end if;
       else
         revisited := revisited + 1;
         exit when revisited > cardinality(next_groups);

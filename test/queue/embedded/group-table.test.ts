@@ -6,11 +6,10 @@ import { type TableRange, TypedTable } from '../../../lib/queue/embedded/table.j
 import { MemoryConnection, MemoryQueueState } from '../../../lib/queue/memory/connection.js'
 import { noFaults } from '../../../lib/queue/memory/faults.js'
 import { MemoryTable } from '../../../lib/queue/memory/table.js'
-import { groupContract, type GroupedQueue, job } from '../fixtures/group-contract.js'
+import { groupContract, type GroupedQueue, job, worker } from '../fixtures/group-contract.js'
 import { embeddedIndexFaults } from '../fixtures/group-index.js'
 
-async function newQueue(t: Test): Promise<GroupedQueue> {
-  const store = new MemoryQueueState(3_600_000)
+async function newQueue(t: Test, store = new MemoryQueueState(3_600_000)): Promise<GroupedQueue> {
   t.teardown(() => Promise.all([...store.connections].map(({ engine }) => engine.close())))
   return {
     open: async () => {
@@ -76,11 +75,38 @@ t.test("a claim's reads don't depend on how many jobs or groups are waiting", (t
   t.end()
 })
 
+t.test("a claim's reads don't depend on how many groups are at their limit", (t) => {
+  const readsBehind = (count: number): number => {
+    const { table, jobStore, take } = filled(Array.from({ length: 2 * count }, (_, at) => `a${at % count}-`))
+    while (jobStore.canTake('s', 0)) take(10_000)
+    jobStore.add(job('z'), 0)
+    table.reads = 0
+    t.strictSame(take(10), ['z'])
+    t.notOk(jobStore.canTake('s', 0))
+    return table.reads
+  }
+  t.equal(readsBehind(3_000), readsBehind(3))
+  t.end()
+})
+
+t.test('slots are freed if a release without groups has removed the process that held them', async (t) => {
+  const store = new MemoryQueueState(3_600_000)
+  const queue = await newQueue(t, store)
+  const [holder, other] = [await worker(queue, 1), await queue.open()]
+  await other.engine.groups!.setLimits('s', { groupConcurrency: 1 })
+  for (const token of ['a0', 'a1']) await other.engine.add(job(token))
+  await holder.got(1)
+  const waiting = await worker(queue, 1)
+  t.equal(await waiting.got(0), '')
+  for (const key of [['life', 'p1'], new TypedTable(store.table).all(['held'])[0]!.key]) store.table.remove(key)
+  await holder.crash()
+  t.equal(await waiting.got(1), 'a1')
+})
+
 t.test('index entries that another release has left stale are removed a thousand at a time', (t) => {
   const { table, jobStore, take } = filled(Array<string>(2_500).fill('a'))
   const typed = new TypedTable(table)
   for (const { key } of typed.all(['ready'], 2_499)) typed.remove(key)
-  typed.put(['running', 's', 'a', 'gone', 1, 'a0'], true)
   for (const left of [1_500, 500]) {
     t.ok(jobStore.canTake('s', 0))
     t.strictSame([take(10), typed.all(['lane']).length], [[], left])

@@ -52,7 +52,7 @@ function withGroups(world: World, steps: readonly Step[], random: Random): Step[
     if (step.op === 'enqueue') return [{ ...step, group: oneOf('busy', 'busy', 'busy', 'quiet', 'rare', undefined) }]
     return step.op === 'wait' && randomChance(random, 0.03) ? [step, share(oneOf(...names))] : [step]
   })
-  return [...names.map(share), ...changed]
+  return [...names.map(share), { op: 'wait', ms: 200 }, ...changed]
 }
 
 class DurableStepGenerator {

@@ -243,12 +243,15 @@ export class JobModel {
   #checkConcurrency(name: string, runs: readonly Execution[]): void {
     const calls = this.#history.callsOf('share').filter(({ command }) => command.name === name)
     const jobOf = ({ subject }: Execution) => (this.#enqueues.get(subject as number) as CommandCall<JobStep>).command
+    // A limit doesn't apply to a job that was already claimed, however long that job then waits for its worker.
+    const earliestClaim = (run: Execution): number =>
+      runs.findLast((it) => it.subject === run.subject && it.from < run.from)?.from ??
+      (this.#enqueues.get(run.subject as number) as CommandCall).from
     for (const { call, until } of settingsInEffect(calls, (it) => `${it.concurrency} ${it.groupConcurrency}`)) {
       const { concurrency, groupConcurrency } = call.command
-      for (const run of runs.filter((each) => each.from < until && this.#wasDispatchedAfter(each, call.to))) {
+      for (const run of runs.filter((each) => each.from < until && earliestClaim(each) > call.to)) {
         const { group } = jobOf(run)
         const at = run.from
-        if (this.#history.hadFault(['stall'], call.from, at, run.by.machine)) continue
         const others = runs.slice(0, runs.indexOf(run)).filter((it) => it.to > at)
         const inGroup = others.filter((it) => group !== undefined && jobOf(it).group === group)
         const holds = others.length < (concurrency || Infinity) && inGroup.length < (groupConcurrency || Infinity)
