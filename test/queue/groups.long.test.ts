@@ -134,6 +134,27 @@ t.test('job groups on PostgreSQL', { skip: noPostgres ?? false }, async (t) => {
     t.strictSame(await events(), [{ it: ['limited', 0] }, { it: ['later', 0, 5] }])
   })
 
+  for (const [limits, group] of [
+    [{ concurrency: 1 }, '-'],
+    [{ groupConcurrency: 1 }, 'a'],
+  ] as const) {
+    await t.test(`an unresponsive worker keeps a canceled job's slot for a limited time, in ${group}`, async (t) => {
+      const schema = newSchema()
+      const holder = await schema.open(t)
+      await holder.engine.groups.setLimits('s', limits)
+      await holder.engine.add(job(`${group}0`))
+      const held = await receiving(holder.engine, 1)
+      await until(() => held.length === 1)
+      holder.cut()
+      const { engine, got } = await worker(groupedQueue(t, schema), 1)
+      await engine.control!.cancel(`${group}0`, failure)
+      await engine.add(job(`${group}1`))
+      t.equal(await got(0), '')
+      await schema.sql('update @.vacating set expires = expires - 10000')
+      t.equal(await got(1), `${group}1`)
+    })
+  }
+
   await t.test('the batch that finishes a job under a limit also claims the next one', async (t) => {
     const { engine } = await newSchema().open(t)
     await engine.groups.setLimits('s', { concurrency: 1 })
