@@ -102,13 +102,11 @@ export class PeerClient {
   async #sendRequest(path: string, options: PeerRequest): Promise<IncomingMessage> {
     const { json, upload, signal } = options
     const body = json === undefined ? undefined : Buffer.from(JSON.stringify(json))
-    // Node.js writes each character of a header as one byte, except that with `Expect` it encodes them as UTF-8 again.
-    const headers = Object.entries(options.headers ?? {}).map(
-      ([name, text]) => [name, Buffer.from(text).toString('latin1')] as const,
-    )
-    const isASCII = headers.every(([name, text]) => text === options.headers?.[name])
+    const headers = Object.entries(options.headers ?? {}).map(([name, text]) => [name, encodeHeader(text)] as const)
+    // With `Expect`, Node.js would encode the headers as UTF-8 a second time.
+    const canExpect = headers.every(([name, text]) => text === options.headers?.[name])
     // With `Expect: 100-continue`, the peer can reject a large request before its body is sent.
-    const isLarge = isASCII && (upload?.bytes ?? body?.length ?? 0) > expectContinueAboveBytes
+    const isLarge = canExpect && (upload?.bytes ?? body?.length ?? 0) > expectContinueAboveBytes
     const { host, port, path: root = '' } = this.#address
     const idleTimeoutMs = upload ? this.#uploadIdleTimeoutMs : this.#idleTimeoutMs
     // Load `node:http` lazily, because `--help` doesn't need it.
@@ -218,4 +216,9 @@ async function readBody(response: IncomingMessage): Promise<string> {
     chunks.push(chunk)
   }
   return Buffer.concat(chunks).toString('utf8')
+}
+
+/** Node.js writes a header as Latin-1, so any other text has to be converted to its UTF-8 bytes. */
+function encodeHeader(text: string): string {
+  return /[\u0100-\u{10ffff}]/u.test(text) ? Buffer.from(text).toString('latin1') : text
 }
