@@ -176,6 +176,7 @@ create table "telepathine".vacating (
   service bytea,
   token text collate "C",
   grp text collate "C",
+  holder uuid not null,
   expires bigint not null,
   primary key (service, token)
 );
@@ -830,8 +831,9 @@ begin
   then return; end if;
   delete from vacating where ctid = any(array(
     select ctid from vacating where service = job.service and expires <= now_ms for update skip locked));
-  insert into vacating values (job.service, job.token, (select grp from grouped where id = job.id), now_ms + 10000)
-  on conflict (service, token) do update set grp = excluded.grp, expires = excluded.expires;
+  insert into vacating
+  values (job.service, job.token, (select grp from grouped where id = job.id), job.holder, now_ms + 10000)
+  on conflict (service, token) do update set grp = excluded.grp, holder = excluded.holder, expires = excluded.expires;
 end$$;
 
 create function "telepathine".vacancies_6(share "telepathine".shares) returns bigint language plpgsql as $$
@@ -1322,6 +1324,10 @@ begin
     where token = any(tokens) returning service, case when rank >= 11 then mirror_6(id, rank, state) end)
   select json_build_array('ready', service) from freed group by service;
   delete from blobs where id = any(array(select 'error-' || it from unnest(lost) it));
+  return query with freed as (delete from vacating where ctid = any(array(
+    select ctid from vacating where holder between gone and (left(gone::text, -4) || 'ffff')::uuid order by service, token for update skip locked))
+    returning service)
+  select json_build_array('ready', service) from freed group by service;
   insert into losses select unnest(lost) on conflict do nothing;
   requests := array(select id from locks where process = gone and id > coalesce((args->'from')::bigint, 0)
     order by process, id limit 1000);

@@ -52,6 +52,7 @@ export const deliveryRules: Readonly<Record<string, DeliveryRule>> = {
   bury: { endsDelivery: () => true, storesOutcome: true },
   requeue: { endsDelivery: () => true },
   'control.park': { endsDelivery: () => false },
+  'groups.vacate': { endsDelivery: () => false },
   'control.refund': { endsDelivery: () => false },
   'control.begin': { resultIfEnded: false, endsDelivery: (result) => result === false },
   'control.readiness': { resultIfEnded: 'waits', endsDelivery: (result) => result === 'waits' },

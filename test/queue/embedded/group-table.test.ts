@@ -6,6 +6,7 @@ import { type TableRange, TypedTable } from '../../../lib/queue/embedded/table.j
 import { MemoryConnection, MemoryQueueState } from '../../../lib/queue/memory/connection.js'
 import { noFaults } from '../../../lib/queue/memory/faults.js'
 import { MemoryTable } from '../../../lib/queue/memory/table.js'
+import { until } from '../../fixtures/until.js'
 import { groupContract, type GroupedQueue, job, worker } from '../fixtures/group-contract.js'
 import { embeddedIndexFaults } from '../fixtures/group-index.js'
 
@@ -19,7 +20,11 @@ async function newQueue(t: Test, store = new MemoryQueueState(3_600_000)): Promi
         random: seededRandom(1),
         faults: () => noFaults,
       })
-      return { engine: connection.engine, crash: async () => connection.crash() }
+      const crash = (): Promise<void> => {
+        connection.crash()
+        return until(() => store.table.get(['life', connection.process]) === undefined)
+      }
+      return { engine: connection.engine, crash }
     },
     indexFaults: async () => embeddedIndexFaults(store.table),
   }

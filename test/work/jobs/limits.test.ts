@@ -73,3 +73,25 @@ t.test('jobs that wait for a limit are not reported as lacking a worker outside 
   t.match(await work.overview(), [{ waiting: 1, running: 1, workers: { length: 0 }, isUnserved: false }])
   t.notMatch(warnings.join(), /durable: true/)
 })
+
+t.test(
+  "a canceled job's slot goes to the next job once its signal has aborted, even if it keeps running",
+  async (t) => {
+    const { crew, sim } = await queuedCrew(2)
+    const work = crew.work(0)
+    const signals: AbortSignal[] = []
+    const earlierAborted: unknown[] = []
+    const hang = (_: unknown, { signal }: { signal: AbortSignal }): Promise<never> => {
+      earlierAborted.push(signals.at(-1)?.aborted)
+      signals.push(signal)
+      return new Promise(() => undefined)
+    }
+    await work.limit('job', { concurrency: 1 })
+    crew.work(1).serve('job', hang, { durable: true })
+    const [first] = [await work.enqueue('job'), await work.enqueue('job')]
+    await sim.run(1_000)
+    await crew.value(work.cancel(first))
+    await sim.run(100)
+    t.strictSame(earlierAborted, [undefined, true])
+  },
+)
