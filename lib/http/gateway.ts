@@ -8,6 +8,7 @@ import { Exchange } from './exchange.js'
 import { Guard, type GuardOptions } from './guard.js'
 import { toJSON } from './json.js'
 import type { Route, RouteTable } from './routes.js'
+import { checkSentPath } from './sent-path.js'
 import { parseParameters } from './validation.js'
 
 const log = createDebug('telepathine:http')
@@ -29,6 +30,8 @@ export interface GatewayOptions extends GuardOptions {
   readonly idleMs?: number
   /** Called just before a route handles a request. */
   readonly onRouteStart?: (route: Route, response: ServerResponse) => void
+  /** Called if no route matches a request. It can throw an error that is more helpful than the default one. */
+  readonly onUnmatched?: (path: string) => void
 }
 
 /**
@@ -259,6 +262,7 @@ export class Gateway {
       throw new HTTPError(400, 'ERR_OPTION', `the request target must be a path, got ${JSON.stringify(request.url)}`)
     }
     const { path, query } = target
+    checkSentPath(routes, request, match)
     if ('route' in match) {
       this.#guard.checkAccess(request, match.route)
       const values = parseParameters(match.route, query, request.headers)
@@ -266,6 +270,7 @@ export class Gateway {
       const parameters = { path: match.parameters, values, root: this.#options.path }
       return match.route.handler(new Exchange(request, response, parameters, maxBodyBytes))
     }
+    this.#options.onUnmatched?.(routePath ?? '')
     if (match.allowed.length === 0) throw new HTTPError(404, 'ERR_KEY', `there is no route ${path}`)
     const allow = match.allowed.join(', ')
     throw new HTTPError(405, 'ERR_OPTION', `the method must be one of ${allow}, got ${request.method}`, { allow })

@@ -1,5 +1,9 @@
 /** Information that an `AppHost` makes available to its peer's HTTP routes. */
 import type { PeerPort } from '../peer/port.js'
+import { HTTPError } from './errors.js'
+
+/** The internal service through which app hosts download from each other. Every app host serves it. */
+export const distributionServiceName = 'telepathine.apps'
 
 /** A worker app and its state on each peer. This is a subset of `AppInfo` in `lib/apps`. */
 export interface RunningApp {
@@ -42,4 +46,15 @@ export function addAppHost(port: PeerPort, host: HostedApps): () => void {
 /** Returns the peer's most recently started app host, or a stub with no apps if there is none. */
 export function getHostedApps(port: PeerPort): HostedApps {
   return getAppHosts(port).at(-1) ?? noApps
+}
+
+/**
+ * Explains an unmatched request that only an app host could have handled.
+ *
+ * @throws HTTPError 404 if the path belongs to an app host, and the peer has none
+ */
+export function checkAppHost(port: PeerPort, path: string): void {
+  if (getAppHosts(port).length > 0 || !/^\/(apps(\/|$)|deploy$)/.test(path)) return
+  const remedy = 'use one that runs an AppHost, such as telepathine peer without --no-apps'
+  throw new HTTPError(404, 'ERR_KEY', `this peer does not host apps: ${remedy}`)
 }

@@ -5,14 +5,12 @@ import type { Clock } from '../../common/time/clock.js'
 import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
 import { systemRandom } from '../../host/entropy.js'
+import { distributionServiceName } from '../../http/hosted.js'
 import type { Dispatcher, Withdraw } from '../../work/index.js'
 import { type Manifest, manifestHash, type SignedManifest } from './manifest.js'
 import type { StoredVersion, ArchiveReceiver, VersionStore } from './version-store.js'
 
 const log = createDebug('telepathine:apps')
-
-/** The service through which app hosts download from each other. Every app host serves it. */
-export const distributionServiceName = 'telepathine.apps'
 
 /**
  * The size of each chunk of an archive transfer. Chunks are large because each one must arrive before the next is sent,

@@ -1,14 +1,12 @@
 import type { MembershipMessage } from '../../gossip/views.js'
 import type { PeerPort } from '../../peer/port.js'
 import { preview } from './preview.js'
-import { activityKinds, type ActivityEntry, type ActivityKind, type ActivityQuery } from './protocol.js'
+import { matchesActivity, maxActivityEntries } from './protocol.js'
+import type { ActivityEntry, ActivityKind, ActivityQuery, LiveDelta } from './protocol.js'
 
 const maxNameLength = 300
 const maxPreviewLength = 300
-/**
- * Maximum number of activity entries sent to a client per feed update (tick). If there are more, only the newest are
- * sent.
- */
+/** Maximum number of activity entries sent to a client per feed update (tick). The rest wait for later ticks. */
 const maxEntriesPerTick = 200
 
 type Listener = (entry: ActivityEntry) => void
@@ -63,12 +61,13 @@ export class ActivityStream {
     }
     const expired = (from: string, key: string, value: unknown): void => publishValue('expired', from, key, value)
     const deleted = (from: string, key: string): void => publish('delete', from, key)
-    const missed = (from: string, count: number): void => publish('missed', from, `${count} events`)
+    const missed = (from: string, count: number): void =>
+      publish('missed', from, count === 1 ? '1 event' : `${count} events`)
     const rejected = ({ address, reason }: { address: string; reason: string }): void => {
       publish('rejected', address, reason)
     }
-    const started = (name: string): void => publish('peer', name, 'is there')
-    const stopped = (name: string, reason: string): void => publish('peer', name, reason)
+    const started = (name: string): void => publish('peer', name, 'alive')
+    const stopped = (name: string, reason: string): void => publish('peer', name, reason === 'left' ? 'left' : 'dead')
     const forgotten = (name: string): void => publish('peer', name, 'forgotten')
     peer.on('key:expired', expired).on('delete', deleted).on('events:missed', missed).on('peer:rejected', rejected)
     peer.on('peer:start', started).on('peer:stop', stopped).on('peer:forgotten', forgotten)
@@ -129,43 +128,57 @@ class LazyActivityEntry implements ActivityEntry {
   }
 }
 
-/** Filters the activity entries for one client, and limits how many are sent per tick. */
+/** Filters the activity entries for one client, and queues the latest `maxActivityEntries` of them. */
 export class ActivityFilter {
-  #text = ''
-  #kinds: ReadonlySet<ActivityKind> = new Set()
-  /** Matching entries since the last tick. There are always fewer than twice `maxEntriesPerTick`. */
+  #query: ActivityQuery
+  /** The entries that are waiting to be sent. There are always fewer than twice `maxActivityEntries`. */
   #pendingEntries: ActivityEntry[] = []
   #droppedCount = 0
+  #unconfirmedChange: { readonly filter: ActivityQuery; readonly missed: number } | undefined
 
-  constructor(request: ActivityQuery) {
-    this.setFilter(request)
+  constructor(query: ActivityQuery) {
+    this.#query = query
   }
 
-  /** Replaces the filter. Entries already waiting for the next tick are kept if they match the new one. */
-  setFilter({ text = '', kinds = activityKinds }: ActivityQuery): void {
-    this.#text = text.toLowerCase()
-    this.#kinds = new Set(kinds)
+  /** Replaces the filter. Waiting entries are kept if they match the new one. */
+  setFilter(filter: ActivityQuery): void {
+    this.#query = filter
+    this.#unconfirmedChange = { filter, missed: (this.#unconfirmedChange?.missed ?? 0) + this.#droppedCount }
+    this.#droppedCount = 0
     for (const entry of this.#pendingEntries.splice(0)) this.add(entry)
   }
 
   /** Adds an activity entry if it matches the filter. */
   add(entry: ActivityEntry): void {
-    const { kind, peer, name } = entry
-    if (!this.#kinds.has(kind)) return
-    if (this.#text !== '' && !`${peer} ${name}`.toLowerCase().includes(this.#text)) return
-    this.#pendingEntries.push(entry)
-    if (this.#pendingEntries.length < maxEntriesPerTick * 2) return
-    this.#droppedCount += maxEntriesPerTick
-    this.#pendingEntries = this.#pendingEntries.slice(maxEntriesPerTick)
+    if (!matchesActivity(this.#query, entry)) return
+    // Format the entry before the application can modify its value, unless a flood is likely to displace the entry.
+    if (this.#pendingEntries.push(entry) <= maxActivityEntries) void entry.text
+    else if (this.#pendingEntries.length >= 2 * maxActivityEntries) this.#dropOldest()
   }
 
-  /** Returns the entries added since the last call, and the number that were dropped. */
-  flush(): { stream?: readonly ActivityEntry[]; missed?: number } {
-    if (this.#pendingEntries.length === 0 && this.#droppedCount === 0) return {}
-    const stream = this.#pendingEntries.slice(-maxEntriesPerTick)
-    const missed = this.#droppedCount + this.#pendingEntries.length - stream.length
-    this.#pendingEntries = []
+  /** Formats the waiting entries, so that they don't retain large values. Call it on every tick. */
+  compact(): void {
+    this.#dropOldest()
+    for (const entry of this.#pendingEntries) void entry.text
+  }
+
+  /** Returns the confirmation of a filter change, if there has been one since the last call. */
+  takeChange(): Pick<LiveDelta, 'filter' | 'missed'> | undefined {
+    const change = this.#unconfirmedChange
+    this.#unconfirmedChange = undefined
+    return change?.missed === 0 ? { filter: change.filter } : change
+  }
+
+  /** Returns the next entries, and the number that were dropped before them. */
+  flush(): Pick<LiveDelta, 'stream' | 'missed'> {
+    this.#dropOldest()
+    if (this.#pendingEntries.length === 0) return {}
+    const missed = this.#droppedCount
     this.#droppedCount = 0
-    return { stream, ...(missed > 0 && { missed }) }
+    return { stream: this.#pendingEntries.splice(0, maxEntriesPerTick), ...(missed > 0 && { missed }) }
+  }
+
+  #dropOldest(): void {
+    this.#droppedCount += this.#pendingEntries.splice(0, this.#pendingEntries.length - maxActivityEntries).length
   }
 }

@@ -100,6 +100,7 @@ export class LiveClient {
   *update(delta: Omit<LiveDelta, 'type' | 'at'>, at: number, snapshot: (mayWrite: boolean) => LiveSnapshot): Steps {
     if (!this.#isOpen) return
     const now = this.#deps.port.clock.now()
+    this.#filter?.compact()
     if (this.#socket.bufferedAmount > maxBacklogBytes) {
       this.#needsSnapshot = true
       this.#backloggedSince ??= now
@@ -119,6 +120,8 @@ export class LiveClient {
     // The client might have disconnected or replaced its search in the meantime.
     if (!this.#isOpen) return
     const keys = search === this.#search ? patch : undefined
+    const filterChange = this.#filter?.takeChange()
+    if (filterChange) this.#send({ type: 'delta', at, ...filterChange })
     const stream = this.#filter?.flush()
     if (keys || stream?.stream) this.#send({ type: 'delta', at, ...(keys && { keys }), ...stream })
   }

@@ -19,6 +19,7 @@ import { ActivityStream } from './activity.js'
 import { KeyOwners } from './key-owners.js'
 import { MembershipUpdates } from './membership-updates.js'
 import { LiveTables } from './tables.js'
+import { valueRoute } from './value-view.js'
 
 const log = createDebug('telepathine:http')
 
@@ -90,9 +91,10 @@ export class LiveFeed {
     this.#scheduleSample()
   }
 
-  /** The `/live` route for plain HTTP requests, which responds with 426 Upgrade Required. */
+  /** The routes for plain HTTP requests. `/live` itself responds with 426 Upgrade Required. */
   get routes(): Route[] {
     return [
+      valueRoute(this.#deps.port),
       {
         method: 'GET',
         path: '/live',

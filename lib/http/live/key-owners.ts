@@ -21,7 +21,7 @@ export class KeyOwners {
     this.#port = port
   }
 
-  /** Yields the names of all owners, in no particular order. Use {@link compareOwners} to sort them. */
+  /** Yields the names of all owners, in no particular order. */
   *names(): Iterable<string> {
     yield* [this.#port.name, ...this.#port.state.view.peers('all')]
     const shared = this.#shared
@@ -65,6 +65,12 @@ export class KeyOwners {
     return { value, bytes: 0, version: 0, expiresAt: undefined }
   }
 
+  /** Returns the peer that wrote a map entry, or undefined for any other kind of key. */
+  getWriter(owner: string, key: string): string | undefined {
+    const [kind, name] = parseOwner(owner)
+    return kind === 'map' && this.#shared?.hasMap(name) ? this.#shared.map(name).entry(key)?.by : undefined
+  }
+
   /** Subscribes to changes in shared maps, presence lists and counters. Returns a function that unsubscribes. */
   watchShared(changed: (owner: string, key: string) => void): () => void {
     const off = this.#shared?.tables.watch((kind, name, key) => {
@@ -76,15 +82,6 @@ export class KeyOwners {
   get #shared(): SharedRegistry | undefined {
     return this.#port.getInstance(SharedRegistry)
   }
-}
-
-/** Compares two key owners, sorting peers before shared data structures, and then by name. */
-export function compareOwners(a: string, b: string): number {
-  return a === b ? 0 : Number(isSharedOwner(a)) - Number(isSharedOwner(b)) || (a < b ? -1 : 1)
-}
-
-function isSharedOwner(owner: string): boolean {
-  return owner === countersOwnerName || owner.includes(' ')
 }
 
 function* firstRowsByName(

@@ -2,7 +2,8 @@ import type { Steps } from '../../common/pure/slices.js'
 import type { PeerPort } from '../../peer/port.js'
 import type { DecodedEntry } from '../../peer/state.js'
 import { TopN } from './top-n.js'
-import { compareOwners, scanCost, KeyOwners } from './key-owners.js'
+import { compareRanks, type KeyRank, rankKey } from './key-order.js'
+import { scanCost, KeyOwners } from './key-owners.js'
 import { preview } from './preview.js'
 import { maxSearchRows, type KeyRow, type KeysPatch, type KeyQuery } from './protocol.js'
 
@@ -13,6 +14,8 @@ const maxCostPerStep = 5_000
  * have many presence lists, such as one per room.
  */
 const ownerScanCost = 8
+/** The cost of finding a matching key's place in the sort order, counted against `maxCostPerStep`. */
+const rankCost = 1
 /**
  * The cost of building a result row, counted against `maxCostPerStep`. It includes decoding and formatting the value.
  */
@@ -21,7 +24,7 @@ const rowBuildCost = 100
  * Maximum number of event loop iterations spent scanning keys per feed update (tick). A longer search continues in the
  * next tick.
  */
-const stepsPerTick = 4
+const stepsPerTick = 8
 const maxChangesPerTick = 200
 /** Maximum number of changes waiting to be sent. If it is exceeded, the search restarts. */
 const maxPendingChanges = 2_000
@@ -52,6 +55,8 @@ export class KeySearch {
   readonly #query: KeyQuery
   readonly #lowercaseText: string
   #activeScan: Generator<void, SearchMatches, undefined> | undefined
+  /** Whether the active scan has started to read keys, and whether another one has to follow it. */
+  #scanState: 'new' | 'started' | 'outdated' = 'new'
   /** Matching keys that have changed, by peer. Holds at most `maxPendingChanges` in total. */
   readonly #pendingChanges = new Map<string, Set<string>>()
   #pendingCount = 0
@@ -73,7 +78,7 @@ export class KeySearch {
     this.#owners = new KeyOwners(port)
     this.#query = want
     this.#lowercaseText = (want.text ?? '').toLowerCase()
-    this.#activeScan = this.#scanKeys()
+    this.#activeScan = this.#scanKeys(true)
   }
 
   /** Records changed keys, grouped by peer. Yields whenever the event loop should get a chance to run. */
@@ -99,13 +104,17 @@ export class KeySearch {
     if (++this.#pendingCount > maxPendingChanges) this.restart()
   }
 
-  /** Restarts the search. The new result replaces the previous one. */
+  /**
+   * Reruns the search. The new result replaces the previous one. A scan in progress finishes first, because it would
+   * otherwise never finish while many keys are changing.
+   */
   restart(): void {
     this.#pendingChanges.clear()
     this.#pendingCount = 0
     this.#activeRecount = undefined
     this.#isCountStale = false
-    this.#activeScan = this.#scanKeys()
+    if (this.#scanState === 'new') this.#activeScan = this.#scanKeys(true)
+    else this.#scanState = 'outdated'
   }
 
   /**
@@ -115,10 +124,12 @@ export class KeySearch {
   *flush(): Generator<undefined, KeysPatch | undefined> {
     for (let step = 0; this.#activeScan; step++) {
       if (step === stepsPerTick) return undefined
+      if (this.#scanState === 'new') this.#scanState = 'started'
       const { done, value } = this.#activeScan.next()
       yield
       if (done !== true) continue
-      this.#activeScan = undefined
+      this.#activeScan = this.#scanState === 'outdated' ? this.#scanKeys(true) : undefined
+      this.#scanState = 'new'
       this.#deletionsUntilRerun = value.count > maxSearchRows ? maxSearchRows / 2 : Infinity
       this.#matchCountUpperBound = value.count
       const { set } = yield* this.#readRows(value.first)
@@ -149,7 +160,7 @@ export class KeySearch {
   *#recountAfterDelay(): Generator<void, number, undefined> {
     for (let tick = 0; tick < recountDelayTicks; tick++) yield
     this.#isCountStale = false
-    return (yield* this.#scanKeys()).count
+    return (yield* this.#scanKeys(false)).count
   }
 
   *#readRows(keys: readonly KeyWithOwner[]): Generator<undefined, { set: KeyRow[]; gone: KeyWithOwner[] }> {
@@ -181,8 +192,9 @@ export class KeySearch {
     }
   }
 
-  *#scanKeys(): Generator<void, SearchMatches, undefined> {
-    const found = new TopN<KeyWithOwner>(maxSearchRows, (a, b) => compareOwners(a.peer, b.peer))
+  /** Counts the matching keys. If `findsFirst` is set, also finds the first ones in the sort order. */
+  *#scanKeys(findsFirst: boolean): Generator<void, SearchMatches, undefined> {
+    const found = new TopN<KeyRank>(maxSearchRows, compareRanks(this.#query))
     let count = 0
     let left = maxCostPerStep
     for (const peer of this.#query.peer === undefined ? this.#owners.names() : [this.#query.peer]) {
@@ -197,7 +209,9 @@ export class KeySearch {
         }
         if (key === undefined || !this.#matchesQuery(peer, key)) continue
         count++
-        found.add({ peer, key })
+        if (!findsFirst) continue
+        left -= rankCost * scanCost(key)
+        found.add(rankKey(this.#query, peer, key, () => this.#owners.getEntry(peer, key, 0) ?? {}))
       }
     }
     return { count, first: found.sorted() }
@@ -210,6 +224,6 @@ export class KeySearch {
 }
 
 function toKeyRow(peer: string, key: string, { value, bytes, version, expiresAt }: DecodedEntry): KeyRow {
-  const text = bytes > maxPreviewValueBytes ? `<${bytes} bytes>` : preview(value, maxPreviewLength)
+  const text = bytes > maxPreviewValueBytes ? '<too large to preview>' : preview(value, maxPreviewLength)
   return { peer, key, text, bytes, version, expiresAt: expiresAt ?? null }
 }

@@ -1,6 +1,6 @@
 /**
- * Formats a value as a short, JSON-like string, with `…` marking omitted parts. The cost depends on `maxLength` rather
- * than on the size of the value.
+ * Formats a value as a short, JSON-like string, with `…` marking omitted parts. Types that JSON lacks don't look like
+ * any JSON value. The cost depends on `maxLength` rather than on the size of the value.
  */
 export function preview(value: unknown, maxLength: number): string {
   const output = new BoundedString(maxLength)
@@ -11,7 +11,7 @@ export function preview(value: unknown, maxLength: number): string {
 /** Maximum nesting depth. The limit also guards against circular references. */
 const maxDepth = 6
 
-type Primitive = number | bigint | boolean | null | undefined
+type Primitive = number | boolean | null | undefined
 
 /** A string builder that discards everything beyond its maximum length. */
 class BoundedString {
@@ -45,13 +45,14 @@ function writeValue(output: BoundedString, value: unknown, depth: number): void 
   if (typeof value === 'string') return output.appendQuoted(value)
   // A symbol is the placeholder for a value that couldn't be decoded.
   if (typeof value === 'symbol') return output.append('<unreadable>')
+  if (typeof value === 'bigint') return output.append(`${value}n`)
   if (typeof value !== 'object' || value === null) return output.append(`${value as Primitive}`)
   if (depth > maxDepth) return output.append('…')
   if (ArrayBuffer.isView(value) || value instanceof ArrayBuffer) return output.append(`<${value.byteLength} bytes>`)
-  if (value instanceof Date)
-    return output.appendQuoted(Number.isNaN(value.getTime()) ? 'Invalid Date' : value.toISOString())
+  if (value instanceof Date) return output.append(Number.isNaN(value.getTime()) ? 'Invalid Date' : value.toISOString())
   if (value instanceof RegExp) return output.append(String(value))
   if (value instanceof Error) return output.append(`${value.name}: ${value.message}`)
+  if (value instanceof Set || value instanceof Map) output.append(value instanceof Set ? 'Set' : 'Map')
   if (Array.isArray(value) || value instanceof Set) {
     return writeList(output, '[]', value, (item) => writeValue(output, item, depth + 1))
   }

@@ -153,7 +153,13 @@ export interface KeyQuery {
   readonly text?: string
   /** Limits the search to the keys of one peer, or of one shared data structure (the `key` of a {@link SharedRow}). */
   readonly peer?: string
+  /** The column that decides which rows come first, and thus which ones a truncated result has. Defaults to `peer`. */
+  readonly sort?: (typeof keySortColumns)[number]
+  readonly descending?: boolean
 }
+
+/** The fields of a {@link KeyRow} by which a search can be sorted. */
+export const keySortColumns = ['key', 'peer', 'version', 'bytes', 'expiresAt'] as const
 
 /** A filter for the stream of activity entries. */
 export interface ActivityQuery {
@@ -190,10 +196,12 @@ export interface LiveDelta {
   /** A new sample to append to the history. */
   readonly sample?: Sample
   readonly keys?: KeysPatch
-  /** The latest activity entries that match the filter, oldest first. */
+  /** The next activity entries that match the filter, oldest first. */
   readonly stream?: readonly ActivityEntry[]
-  /** The number of matching activity entries that were dropped because too many arrived in one tick. */
+  /** The number of matching activity entries that were dropped before those in `stream`, because too many arrived. */
   readonly missed?: number
+  /** Confirms a change of the filter, which applies to later deltas. `missed` still refers to the previous filter. */
+  readonly filter?: ActivityQuery
 }
 
 /** The row type of each table. Rows are identified by their `key`. */
@@ -430,6 +438,17 @@ export interface KeyRow {
   readonly expiresAt: number | null
 }
 
+/** The response to `GET /live/value`: a key's full value, formatted for display. */
+export interface ValueView extends Pick<KeyRow, 'bytes' | 'version' | 'expiresAt'> {
+  /** The value's type, such as `string`, `array` or `Buffer`. */
+  readonly type: string
+  readonly text: string
+  /** Whether `text` is the exact value as JSON, the output of `util.inspect`, or only the start of either. */
+  readonly format: 'json' | 'inspect' | 'truncated'
+  /** The peer that wrote a map entry. */
+  readonly by?: string
+}
+
 /** Maximum number of rows in a search result. */
 export const maxSearchRows = 500
 
@@ -452,6 +471,9 @@ export interface KeysPatch {
 
 /** All kinds of activity entries. */
 export const activityKinds = ['say', 'set', 'delete', 'expired', 'peer', 'rumour', 'missed', 'rejected'] as const
+
+/** Number of activity entries that can wait to be sent to a client, and that the dashboard keeps. */
+export const maxActivityEntries = 2_000
 
 /** The kind of an activity entry. */
 export type ActivityKind = (typeof activityKinds)[number]
@@ -478,6 +500,14 @@ export interface ActivityEntry {
    * message.
    */
   readonly text: string
+}
+
+/** Whether an activity entry matches a filter. */
+export function matchesActivity(
+  { text = '', kinds = activityKinds }: ActivityQuery,
+  { kind, peer, name }: ActivityEntry,
+): boolean {
+  return kinds.includes(kind) && (text === '' || `${peer} ${name}`.toLowerCase().includes(text.toLowerCase()))
 }
 
 /** The fields of a {@link Sample}, in order. Rates are per second, since the previous sample. */

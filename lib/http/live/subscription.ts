@@ -1,11 +1,19 @@
 import { invalidArgument } from '../../common/arguments.js'
-import { checkChoice, checkStringArray, OptionReader } from '../../common/options.js'
-import { type ActivityQuery, activityKinds, type KeyQuery, type LiveSubscription } from './protocol.js'
+import { checkChoice, checkFlag, checkStringArray, OptionReader } from '../../common/options.js'
+import { type ActivityQuery, activityKinds, type KeyQuery, keySortColumns, type LiveSubscription } from './protocol.js'
 
 /** Maximum length of the text in a search or filter. */
 const maxSearchTextLength = 1_024
 
-const keyQuery = new OptionReader<KeyQuery>({ text: checkSearchText, peer: checkSearchText }, { path: 'want.keys' })
+const keyQuery = new OptionReader<KeyQuery>(
+  {
+    text: checkSearchText,
+    peer: checkSearchText,
+    sort: (name, value) => checkChoice(name, value, keySortColumns),
+    descending: checkFlag,
+  },
+  { path: 'want.keys' },
+)
 const activityQuery = new OptionReader<ActivityQuery>(
   {
     text: checkSearchText,

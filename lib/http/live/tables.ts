@@ -1,5 +1,5 @@
 import { MessageRouter } from '../../work/wire/message-router.js'
-import { getHostedApps } from '../hosted.js'
+import { distributionServiceName, getHostedApps } from '../hosted.js'
 import type { Member, MemberView } from '../member-view.js'
 import type { PeerPort } from '../../peer/port.js'
 import { KeyCounts } from './key-counts.js'
@@ -140,7 +140,8 @@ export class LiveTables {
 
   #workerRows(): WorkerRow[] {
     const endpoints = this.#deps.port.getInstance(MessageRouter)?.registry.summary() ?? []
-    return endpoints.map(({ service, peer, status, stats, ...offer }) => ({
+    const visible = endpoints.filter(({ service }) => service !== distributionServiceName)
+    return visible.map(({ service, peer, status, stats, ...offer }) => ({
       key: `${peer} ${service}`,
       service,
       peer,

@@ -49,14 +49,16 @@ export function stateRoutes(port: PeerPort): Route[] {
       writes: true,
       summary:
         'Sets a key of this peer to the JSON value in the body. ?expiresAt= is unix time in milliseconds. ' +
-        'If-None-Match: * sets the key only if it is new, and If-Match only if it is unchanged.',
-      query: [expiry],
+        'If-None-Match: * sets the key only if it is new, If-Match only if it is unchanged, and ?peer= only if ' +
+        'this peer has that name.',
+      query: [expiry, ownerName],
       headers: writeConditions,
       requestBody: {},
       responses: { 204: null },
       handler: async (exchange) => {
         const key = exchange.parameter('key')
         const value = await exchange.body()
+        checkIsOwner(exchange, port)
         checkConditions(exchange, getETag(port, port.name, key))
         peer.set(key, value, exchange.get(expiry))
         const etag = getETag(port, port.name, key)
@@ -67,11 +69,13 @@ export function stateRoutes(port: PeerPort): Route[] {
       method: 'DELETE',
       path: '/state/:key*',
       writes: true,
-      summary: 'Deletes a key of this peer.',
+      summary: 'Deletes a key of this peer. With ?peer=, only does so if this peer has that name.',
+      query: [ownerName],
       headers: writeConditions,
       responses: { 204: null },
       handler: (exchange) => {
         const key = exchange.parameter('key')
+        checkIsOwner(exchange, port)
         checkConditions(exchange, getETag(port, port.name, key))
         if (!peer.delete(key)) throw new HTTPError(404, 'ERR_KEY', `${peer.name} has no key ${JSON.stringify(key)}`)
         exchange.empty(204)
@@ -86,6 +90,13 @@ export function stateRoutes(port: PeerPort): Route[] {
 function getETag(port: PeerPort, owner: string, key: string): string | undefined {
   const version = port.state.getEntry(owner, key, 0)?.version
   return version === undefined ? undefined : `"${port.state.view.peer(owner)?.incarnation ?? 0}-${version}"`
+}
+
+/** Rejects a write to another peer's key. A load balancer can deliver a request to any peer. */
+function checkIsOwner(exchange: Exchange, { name }: PeerPort): void {
+  const owner = exchange.get(ownerName) ?? name
+  if (owner === name) return
+  throw new HTTPError(409, 'ERR_ADDRESS', `the request reached ${name}, which can't change the keys of ${owner}`)
 }
 
 function resolveOwner(exchange: Exchange, port: PeerPort): string {

@@ -1,6 +1,8 @@
 import t from 'tap'
 import type { ActivityEntry, ActivityKind } from '../../../lib/http/live/protocol.js'
-import { ActivityFilter } from '../../../lib/http/live/activity.js'
+import { ActivityFilter, ActivityStream } from '../../../lib/http/live/activity.js'
+import { Telepathine } from '../../../lib/index.js'
+import { getPeerPort } from '../../../lib/peer/port.js'
 
 function entry(id: number, kind: ActivityKind = 'say', name = 'x'): ActivityEntry {
   return { id, at: 0, kind, peer: 'a:1', name, text: '' }
@@ -23,13 +25,36 @@ t.test('a filter returns matching activity entries once, in order', async (t) =>
   t.equal(byPeer.flush().stream?.length, 1)
 })
 
-t.test('flush() returns the latest 200 activity entries and the number of older ones that were dropped', async (t) => {
+t.test('the latest 2,000 entries of a flood are sent in batches, after the number of dropped ones', async (t) => {
   const filter = new ActivityFilter({})
   for (let id = 1; id <= 10_050; id++) filter.add(entry(id))
-  const { stream = [], missed } = filter.flush()
-  t.strictSame([stream.length, stream.at(-1)?.id, missed], [200, 10_050, 9_850])
-  filter.add(entry(1))
+  const batches = Array.from({ length: 10 }, () => filter.flush())
+  t.strictSame(
+    batches.map(({ stream = [], missed }) => [stream[0]?.id, stream.length, missed]),
+    batches.map((_, i) => [8_051 + 200 * i, 200, i === 0 ? 8_050 : undefined]),
+  )
+  t.strictSame(filter.flush(), {})
+})
+
+t.test('a filter change is confirmed once, with the entries that were dropped under the old filter', async (t) => {
+  const filter = new ActivityFilter({})
+  t.equal(filter.takeChange(), undefined)
+  for (let id = 1; id <= 2_050; id++) filter.add(entry(id))
+  filter.compact()
+  filter.setFilter({ text: 'x' })
+  t.strictSame(filter.takeChange(), { filter: { text: 'x' }, missed: 50 })
+  t.equal(filter.takeChange(), undefined)
   t.equal(filter.flush().missed, undefined)
+})
+
+t.test('an entry shows a value as it was when the event was published', async (t) => {
+  const peer = new Telepathine(0)
+  const filter = new ActivityFilter({})
+  t.teardown(new ActivityStream(getPeerPort(peer)).listen((each) => filter.add(each)))
+  const order = { count: 1 }
+  peer.say('order', order)
+  order.count++
+  t.equal(filter.flush().stream?.[0]?.text, '{"count":1}')
 })
 
 t.test('changing the filter drops pending activity entries that no longer match', async (t) => {

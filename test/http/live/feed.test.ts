@@ -188,7 +188,7 @@ t.test('the feed shows a crashed peer as suspected and then as dead', async (t) 
   t.ok(reported('dead').every(({ peer, text }) => peer === lost && text !== lost))
   t.match(
     client.activity.find(({ kind }) => kind === 'peer'),
-    { peer: lost, name: 'failed' },
+    { peer: lost, name: 'dead' },
   )
 })
 

@@ -85,16 +85,16 @@ long('presence lists are scanned in batches, and lists added during the scan do 
 
 t.test('a search of many presence lists spans several feed updates, and sorts its results by owner', async (t) => {
   const peer = new Telepathine(0)
-  for (let i = 2_500; i > 0; i--) peer.presence(`room ${i}`).track('anna')
+  for (let i = 5_000; i > 0; i--) peer.presence(`room ${i}`).track('anna')
   peer.map('users').set('anna', 1)
   peer.set('anna', 1)
   const search = new KeySearch(getPeerPort(peer), { text: 'anna' })
   t.equal(resultOf(search.flush()), undefined)
   const { found, set = [] } = resultOf(search.flush()) ?? {}
-  t.strictSame([found?.count, set.length], [2_502, 500])
+  t.strictSame([found?.count, set.length], [5_002, 500])
   t.strictSame(
     set.slice(0, 4).map((row) => row.peer),
-    [getPeerPort(peer).name, 'map users', 'presence room 1', 'presence room 10'],
+    [getPeerPort(peer).name, 'map users', 'presence room 1', 'presence room 2'],
   )
 })
 

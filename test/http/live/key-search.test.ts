@@ -2,6 +2,7 @@ import t from 'tap'
 import { encodeValue } from '../../../lib/common/codec/values.js'
 import { recordHeaderBytes } from '../../../lib/gossip/tables/record.js'
 import { KeySearch } from '../../../lib/http/live/key-search.js'
+import type { KeyQuery } from '../../../lib/http/live/protocol.js'
 import { Telepathine } from '../../../lib/index.js'
 import { SharedRegistry } from '../../../lib/maps/shared.js'
 import { getPeerPort } from '../../../lib/peer/port.js'
@@ -136,4 +137,30 @@ t.test('checking many changes to long keys against a search yields to the event 
   resultOf(search.flush())
   t.equal([...search.recordChanges(new Map([['a:1', keys]]))].length, 8)
   t.strictSame(resultOf(search.flush()), { gone: [{ peer: 'a:1', key: 'tea' }] })
+})
+
+t.test('a truncated result has the first keys in the requested order', async (t) => {
+  const peer = new Telepathine(0)
+  for (let i = 0; i < 1_200; i++) peer.set(`key ${i * 1_000}`, 'x'.repeat((i * 7) % 1_200), Date.now() + 1e9 - i * 1e5)
+  peer.map('m').set('key 5', 'x'.repeat(5_000))
+  const first = (query: KeyQuery) =>
+    resultOf(new KeySearch(getPeerPort(peer), query).flush())
+      ?.set?.slice(0, 3)
+      .map(({ key }) => key)
+  t.strictSame(first({ sort: 'key' }), ['key 0', 'key 5', 'key 1000'])
+  t.strictSame(first({ sort: 'key', descending: true }), ['key 1199000', 'key 1198000', 'key 1197000'])
+  t.strictSame(first({ sort: 'bytes', descending: true }), ['key 5', 'key 857000', 'key 514000'])
+  t.strictSame(first({ sort: 'version', descending: true }), ['key 1199000', 'key 1198000', 'key 1197000'])
+  t.strictSame(first({ sort: 'expiresAt' }), ['key 1199000', 'key 1198000', 'key 1197000'])
+  t.strictSame(first({ sort: 'peer', descending: true }), ['key 5', 'key 0', 'key 1000'])
+})
+
+t.test('a long search finishes even if it is restarted on every feed update, and then runs again', async (t) => {
+  const { port } = fakePort({ 'a:1': Object.fromEntries(Array.from({ length: 50_000 }, (_, i) => [`key:${i}`, i])) })
+  const search = new KeySearch(port, {})
+  const counts = Array.from({ length: 7 }, (_, tick) => {
+    if (tick < 3) search.restart()
+    return resultOf(search.flush())?.found?.count
+  })
+  t.strictSame(counts, [undefined, undefined, 50_000, undefined, undefined, 50_000, undefined])
 })

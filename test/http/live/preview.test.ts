@@ -4,18 +4,18 @@ import { preview } from '../../../lib/http/live/preview.js'
 t.test('a preview looks like JSON, with short forms for other types', async (t) => {
   const cases: readonly (readonly [value: unknown, text: string])[] = [
     ['a "b"\n', '"a \\"b\\"\\n"'],
-    [[1, null, undefined, true, NaN, 10n], '[1,null,undefined,true,NaN,10]'],
+    [[1, null, undefined, true, NaN, 10n], '[1,null,undefined,true,NaN,10n]'],
     [{ a: { b: [] }, __proto__: null }, '{"a":{"b":[]}}'],
     [
       new Map<unknown, unknown>([
         ['k', 1],
         [2, new Set(['x'])],
       ]),
-      '{"k":1,2:["x"]}',
+      'Map{"k":1,2:Set["x"]}',
     ],
     [Uint8Array.of(1, 2), '<2 bytes>'],
-    [new Date(0), '"1970-01-01T00:00:00.000Z"'],
-    [new Date(NaN), '"Invalid Date"'],
+    [new Date(0), '1970-01-01T00:00:00.000Z'],
+    [new Date(NaN), 'Invalid Date'],
     [new RangeError('no'), 'RangeError: no'],
     [/a+/g, '/a+/g'],
     [Symbol('undecodable'), '<unreadable>'],

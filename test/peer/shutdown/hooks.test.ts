@@ -446,6 +446,6 @@ t.test('failed jobs emit job:failed and job:dead events, and the log names the j
   t.match(lines, {
     length: 2,
     0: 'stack of a failed job of "mail"',
-    1: `the job ${token} of "mail" is a dead letter: no such address;`,
+    1: `the job ${token} of "mail" became a dead letter: no such address;`,
   })
 })
