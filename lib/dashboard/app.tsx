@@ -1,23 +1,24 @@
 import { useEffect, useMemo, useRef, useState } from 'preact/hooks'
 import { activityKinds } from '../http/live/protocol.js'
+import { Header, views } from './components/header.js'
+import { Text } from './components/text.js'
+import type { Feed } from './data/feed.js'
+import { SharedContext, useFeedUpdates, useHash } from './data/hooks.js'
 import { ClusterView } from './pages/cluster.js'
 import { PeerDetails } from './pages/details.js'
-import { diagnoseMirror } from './data/diagnosis.js'
 import { EventsView, type EventsQuery } from './pages/events.js'
-import type { Feed } from './data/feed.js'
-import { TokenControl } from './components/form.js'
-import { formatAge, escapeInvisible } from './data/format.js'
 import { QueuesView } from './pages/queues.js'
-import { SharedContext, useFeed, useHash, useNow } from './data/hooks.js'
 import { StateView, type StateQuery } from './pages/state.js'
-import { Text } from './components/text.js'
-import { currentTheme, switchToNextTheme } from './theme.js'
 import { WorkView } from './pages/work.js'
 
-const views = ['cluster', 'state', 'events', 'work', 'queues'] as const
-
-/** The root component: a header, the current view, and the details of the selected peer. */
+/** The root component. When the feed is cleared, it replaces the whole page, so that no component keeps any data. */
 export function App({ feed }: { readonly feed: Feed }) {
+  useFeedUpdates(feed, ['status'])
+  return <Page key={feed.clearCount} feed={feed} />
+}
+
+/** A header, the current view, and the details of the selected peer. */
+function Page({ feed }: { readonly feed: Feed }) {
   const [hash, query = ''] = useHash().split('?')
   const view = views.find((name) => name === hash) ?? 'cluster'
   const [selectedPeer, selectPeer] = useState<string>()
@@ -30,18 +31,27 @@ export function App({ feed }: { readonly feed: Feed }) {
     }
     return { feed, selectedPeer, selectPeer, showKeys }
   }, [feed, selectedPeer])
+  const filterEvents = (filter: EventsQuery): void => {
+    setEvents(filter)
+    feed.filter(filter)
+  }
   const help = useRef<HTMLDialogElement>(null)
   useKeyboard({ escape: () => selectPeer(undefined), help: () => help.current?.showModal() })
   return (
     <SharedContext.Provider value={shared}>
       <Header view={view} />
-      <ConnectionAlert />
-      {view === 'cluster' && <ClusterView />}
-      {view === 'state' && <StateView query={state} onChange={setState} />}
-      {view === 'events' && <EventsView query={events} onChange={setEvents} />}
-      {view === 'work' && <WorkView />}
-      {view === 'queues' && <QueuesView query={new URLSearchParams(query)} />}
-      <PeerDetails />
+      {feed.mirror.self === undefined ? (
+        <Placeholder connection={feed.connection} />
+      ) : (
+        <>
+          {view === 'cluster' && <ClusterView />}
+          {view === 'state' && <StateView query={state} onChange={setState} />}
+          {view === 'events' && <EventsView query={events} onChange={filterEvents} />}
+          {view === 'work' && <WorkView />}
+          {view === 'queues' && <QueuesView query={new URLSearchParams(query)} />}
+          <PeerDetails />
+        </>
+      )}
       <dialog ref={help} aria-label="Keyboard shortcuts">
         <h2>Keyboard shortcuts</h2>
         <dl>
@@ -78,67 +88,23 @@ export function App({ feed }: { readonly feed: Feed }) {
   )
 }
 
-function Header({ view }: { readonly view: string }) {
-  const { mirror, status } = useFeed('status', 'peers', 'rumours', 'refusals', 'problems', 'queues')
-  const [theme, setTheme] = useState(currentTheme())
-  const { self } = mirror
-  const level = diagnoseMirror(mirror)?.level
-  useEffect(() => {
-    const sign = status === 'live' && level !== undefined ? { good: '', warn: '▲ ', bad: '✕ ' }[level] : '… '
-    document.title = self ? `${sign}${escapeInvisible(self.name)} · ${escapeInvisible(self.cluster)}` : 'telepathine'
-  }, [self, level, status])
+/** Explains why the page has no data. */
+function Placeholder({ connection }: Pick<Feed, 'connection'>) {
+  const { status, error, missingTokenReason } = connection
+  const problem = missingTokenReason === undefined ? error : `No access: ${missingTokenReason}.`
+  const isLocked = status === 'denied' && missingTokenReason === undefined
   return (
-    <header class="top">
-      <h1>
-        <Text of={self?.cluster ?? 'telepathine'} />
-        {self && (
-          <span class="from">
-            {' '}
-            seen from <Text of={self.name} />
-          </span>
-        )}
-      </h1>
-      <nav aria-label="Views">
-        {views
-          .filter((name) => name !== 'queues' || mirror.queue !== null)
-          .map((name) => (
-            <a key={name} href={`#${name}`} aria-current={name === view ? 'page' : undefined}>
-              {name}
-            </a>
-          ))}
-      </nav>
-      <div class="tools">
-        <span class={`status ${status}`} role="status">
-          {status === 'denied' ? 'locked' : status}
-        </span>
-        <TokenControl />
-        <button
-          type="button"
-          class="theme"
-          onClick={() => setTheme(switchToNextTheme())}
-          aria-label={`Theme: ${theme}`}
-          title="Switch theme (t)"
-        >
-          {{ auto: '◐', light: '○', dark: '●' }[theme]}
-        </button>
-      </div>
-    </header>
-  )
-}
-
-/** Explains why the page has no current data. */
-function ConnectionAlert() {
-  const { status, receivedAt, connectionError, missingTokenReason } = useFeed('status')
-  useNow()
-  const lost =
-    receivedAt === 0
-      ? connectionError
-      : `Connection to this peer lost. The data is ${formatAge(performance.now() - receivedAt)} old.`
-  const text = status === 'lost' ? lost : missingTokenReason && `No access: ${missingTokenReason}.`
-  return text === undefined ? null : (
-    <p class="lost" role="alert">
-      {text}
-    </p>
+    <main>
+      {isLocked || problem === undefined ? (
+        <p class="empty">
+          {isLocked ? 'This dashboard is locked. Enter the access token to unlock it.' : 'Connecting…'}
+        </p>
+      ) : (
+        <p class="lost" role="alert">
+          <Text of={problem} />
+        </p>
+      )}
+    </main>
   )
 }
 
@@ -154,7 +120,7 @@ function useKeyboard({ escape, help }: { readonly escape: () => void; readonly h
         return escape()
       }
       if (isTyping) return
-      const view = document.querySelectorAll<HTMLElement>('nav a')[Number(key) - 1]
+      const view = document.querySelectorAll<HTMLElement>('.top nav a')[Number(key) - 1]
       if (view) view.click()
       else if (key === '/') document.querySelector<HTMLElement>('input.search')?.focus()
       else if (key === 'p') document.querySelector<HTMLElement>('button.pause')?.click()

@@ -1,68 +1,22 @@
 import { readdirSync, readFileSync } from 'node:fs'
-import { mkdtemp, rm } from 'node:fs/promises'
-import { createRequire } from 'node:module'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { gzipSync } from 'node:zlib'
-import type { BrowserContextOptions, Page } from 'playwright-core'
-import t, { type Test } from 'tap'
+import t from 'tap'
 import { defineEntity, Entities } from '../../lib/entities/index.js'
 import { sampleFields, type LiveMessage } from '../../lib/http/live/protocol.js'
 import { Telepathine } from '../../lib/index.js'
-import { Dispatcher, openQueue, type DispatcherOptions } from '../../lib/work/index.js'
+import { Dispatcher, openQueue } from '../../lib/work/index.js'
 import { Script, projectRoot } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
 import { ask, served } from '../http/fixtures/ask.js'
 import { noPostgres, postgres } from '../queue/fixtures/postgres.js'
-import { buildPage, complaints, browserOfFile } from './fixtures/browser.js'
+import { complaints } from './fixtures/browser.js'
+import { browser, flaws, open, openFolder, shows } from './fixtures/page.js'
 import { Stage } from './fixtures/stage.js'
-
-await buildPage()
-const browser = await browserOfFile()
-
-const axe = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8')
-
-/** Opens a peer's dashboard. `found` collects the page's errors and cross-origin requests. */
-async function open(t: Test, { port }: { port: number }, options: BrowserContextOptions = {}) {
-  const origin = `http://127.0.0.1:${port}`
-  const context = await browser.newContext({ locale: 'en-GB', viewport: { width: 1280, height: 800 }, ...options })
-  t.teardown(() => context.close())
-  const page = await context.newPage()
-  const found = complaints(page, origin)
-  await page.goto(origin)
-  return { page, found }
-}
-
-/** Opens an embedded queue in a temporary directory, and removes both after the test. */
-async function openFolder(t: Test): Promise<NonNullable<DispatcherOptions['queue']>> {
-  const folder = await mkdtemp(join(tmpdir(), 'telepathine-page-'))
-  const queue = await openQueue(`file:${folder}`)
-  t.teardown(async () => {
-    await queue.close()
-    await rm(folder, { recursive: true, force: true })
-  })
-  return queue
-}
 
 /** Resolves when the peer next emits `event`. */
 function next(peer: Telepathine, event: string): Promise<void> {
   return new Promise((resolve) => void peer.once(event, () => resolve()))
-}
-
-/** Waits until an element shows the text. */
-async function shows(page: Page, selector: string, text: string | RegExp): Promise<void> {
-  await page.locator(selector).filter({ hasText: text }).first().waitFor()
-}
-
-/** Returns the accessibility violations that axe finds. */
-async function flaws(page: Page): Promise<string[]> {
-  await page.evaluate(axe)
-  const found = await page.evaluate(async () => {
-    const { axe } = globalThis as unknown as { axe: { run(): Promise<{ violations: object[] }> } }
-    const { violations } = await axe.run()
-    return violations as { id: string; nodes: { html: string; failureSummary: string }[] }[]
-  })
-  return found.flatMap(({ id, nodes }) => nodes.map(({ html, failureSummary }) => `${id}: ${html} ${failureSummary}`))
 }
 
 t.test('the dashboard is smaller than 100 kB when gzipped', async (t) => {
@@ -272,7 +226,7 @@ t.test('the state view updates its match count when keys outside the displayed r
   await page.getByRole('link', { name: 'State' }).click()
   await shows(page, 'main', /\d+ of 600/)
   for (let i = 550; i <= 600; i++) a.set(`key:${i}`, 1)
-  await shows(page, 'main', '551 of 601')
+  await shows(page, 'main', 'first 500 of 601')
 })
 
 t.test('a dashboard view shows a change that arrives right after the view opens', async (t) => {
@@ -723,7 +677,7 @@ t.test('HTML in names and values from other peers is shown as plain text in ever
     history: [sampleFields.map(() => 1)],
   }
   const found = { peer: key, key: evil, text: evil, bytes: 1, version: 1, expiresAt: 1 }
-  const keys = { found: { want: {}, count: 1 }, set: [found] }
+  const keys = { found: { want: { text: '', sort: 'key' as const, descending: false }, count: 1 }, set: [found] }
   const stream = [{ id: 1, at: 0, kind: 'say' as const, peer: key, name: evil, text: evil }]
   const a = await served(t)
   a.set(evil, { [evil]: evil })
@@ -733,13 +687,16 @@ t.test('HTML in names and values from other peers is shown as plain text in ever
   const letter = { token: evil, input: evil, key: evil, from: evil, enqueuedAt: 0, attempts: 1 }
   const error = { code: evil, message: evil, stack: evil }
   const jobs = [{ ...letter, worker: evil, progress: { [evil]: evil }, error }]
+  const value = { ...found, type: evil, format: 'inspect', by: evil }
   await page.route(/\/queues\//, (route) => route.fulfill({ json: { jobs } }))
-  await page.route(/\/state\//, (route) => route.fulfill({ json: { value: evil } }))
+  await page.route(/\/live\/value/, (route) => route.fulfill({ json: value }))
   const wrong = complaints(page, `http://127.0.0.1:${a.port}`)
   page.on('dialog', () => t.fail('a dialog came'))
   await page.routeWebSocket(/\/live$/, (socket) => {
+    const heartbeat = setInterval(() => socket.send(JSON.stringify({ type: 'delta', at: Date.now() })), 500)
+    t.teardown(() => clearInterval(heartbeat))
     socket.onMessage(() => {
-      socket.send(JSON.stringify(snapshot))
+      socket.send(JSON.stringify({ ...snapshot, at: Date.now() }))
       socket.send(JSON.stringify({ type: 'delta', at: Date.now(), keys, stream } satisfies LiveMessage))
     })
   })
@@ -749,12 +706,12 @@ t.test('HTML in names and values from other peers is shown as plain text in ever
     ['1', ['.top h1', '.top .from', '.health', '.ring text', '.peers .row', '.disputes li', '.disputes ul ul']],
     ['2', ['.keys .c-key', '.keys .c-value', '.keys .c-peer', 'select option']],
     ['3', ['.events .c-peer', '.events .c-name', '.events .c-text']],
-    ['4', ['.work .c-service', '.work .c-app', '.work .c-load', '.work .c-tags']],
+    ['4', ['.work .c-service', '.work .c-app', '.failures', '.work .c-load', '.work .c-tags']],
     ['5', ['.queues .c-queue']],
   ] as const) {
     await page.keyboard.press('Escape')
     await page.keyboard.press(view)
-    if (view === '4') await page.locator('.work button.plain').first().click()
+    if (view === '4') for (const row of [1, 0]) await page.locator('.work button.plain').nth(row).click()
     for (const place of places) {
       await page
         .locator(place)
@@ -855,6 +812,6 @@ t.test('the dashboard keeps a bounded number of events under load', async (t) =>
   await shows(page, '.events .row', 'the:last')
   t.ok((await page.locator('.events .row').count()) < 80)
   const rows = await page.locator('.events [role=table]').getAttribute('aria-rowcount')
-  t.ok(Number(rows) <= 2_001, `${rows} rows`)
+  t.ok(Number(rows) <= 2_011, `${rows} rows, including the header and at most one gap per batch`)
   t.strictSame(found, [])
 })

@@ -1,8 +1,11 @@
 import type { ComponentChildren } from 'preact'
-import { useState } from 'preact/hooks'
-import { escapeInvisible } from '../data/format.js'
-import { useFeed, useSharedState } from '../data/hooks.js'
-import { type RequestResult, request } from '../data/request.js'
+import { useRef, useState } from 'preact/hooks'
+import { escapeInvisibleLines } from '../data/format.js'
+import { useFeed } from '../data/hooks.js'
+import { useChangeWatch, useHold } from './settle.js'
+
+/** Maximum length of a form's result, in characters. */
+const maxOutputLength = 2_000
 
 /** Returns whether this page has write access to the peer. If it doesn't, `reason` explains why to the user. */
 export function useWriteAccess(): { readonly mayWrite: boolean; readonly reason: string } {
@@ -15,63 +18,84 @@ export function useWriteAccess(): { readonly mayWrite: boolean; readonly reason:
   return { mayWrite, reason }
 }
 
-/**
- * A form with a single submit button, which shows the result of its last request. Renders nothing while the page is
- * read-only.
- */
-export function ActionForm({
-  label,
-  about,
-  act,
-  children,
-}: {
+/** Props for an {@link Action}. */
+interface ActionProps {
   readonly label: string
-  /**
-   * Text appended to the form's accessible name, so that screen reader users can distinguish forms with the same label.
-   */
+  /** What the action applies to. It is part of the accessible name, which distinguishes actions with the same label. */
   readonly about?: string
-  /** Sends the request. `field` returns the value of the input with the given name. */
-  readonly act: (field: (name: string) => string) => Promise<RequestResult>
-  readonly children: ComponentChildren
-}) {
-  const { mayWrite } = useWriteAccess()
-  const [result, setResult] = useState<RequestResult>()
+  /**
+   * Performs the action. `field` returns the value of the input with the given name. If it resolves with text or
+   * throws, the text or the error's message is shown.
+   */
+  readonly act: (field: (name: string) => string) => Promise<string | void>
+  /** The inputs, if the action has any. */
+  readonly children?: ComponentChildren
+}
+
+/**
+ * A button that changes something, with optional inputs. Renders nothing while the page is read-only.
+ *
+ * One gesture runs it once, on what the user saw: the button is briefly inactive after it has run and, unless the user
+ * types its target, after it has appeared, moved or changed its meaning.
+ */
+export function Action(props: ActionProps) {
+  return useWriteAccess().mayWrite ? <ActionForm {...props} /> : null
+}
+
+function ActionForm({ label, about, act, children }: ActionProps) {
+  const { connection } = useFeed('status')
+  const [result, setResult] = useState<{ readonly text: string | void; readonly isError?: true }>()
   const [isBusy, setBusy] = useState(false)
-  if (!mayWrite) return null
-  const submit = (event: SubmitEvent): void => {
+  const hold = useHold()
+  const button = useRef<HTMLButtonElement>(null)
+  const name = about === undefined ? label : `${label} ${about}`
+  useChangeWatch(button, name, hold.start)
+  const isInactive = isBusy || hold.isActive
+  const submit = async (event: SubmitEvent): Promise<void> => {
     event.preventDefault()
+    if (isInactive) return
+    hold.start()
     setBusy(true)
-    void act(readFormFields(event)).then((received) => {
-      setResult(received)
-      setBusy(false)
-    })
+    try {
+      if (connection.status !== 'live') throw new Error('Nothing was sent, because the page is out of date.')
+      setResult({ text: await act(readFormFields(event)) })
+    } catch (error) {
+      setResult({ text: (error as Error).message, isError: true })
+    }
+    setBusy(false)
   }
+  const { text = '', isError } = result ?? {}
   return (
-    <form class="act" aria-label={about === undefined ? label : `${label} ${about}`} onSubmit={submit}>
+    <form
+      class={children === undefined ? 'act lone' : 'act'}
+      aria-label={name}
+      onSubmit={(event) => void submit(event)}
+      onInput={() => {
+        hold.release()
+        setResult(undefined)
+      }}
+      onKeyDown={(event) => event.repeat && event.key === 'Enter' && event.preventDefault()}
+    >
       {children}
-      <button type="submit" disabled={isBusy}>
+      <button
+        type="submit"
+        ref={children === undefined ? button : null}
+        aria-disabled={isInactive}
+        onClick={(event) => event.detail > 1 && event.preventDefault()}
+      >
         {label}
       </button>
-      {result && <output class={result.isOk ? 'good' : 'bad'}>{escapeInvisible(result.text.slice(0, 2_000))}</output>}
+      {text !== '' && !isBusy && (
+        <output class={isError && 'bad'}>
+          {escapeInvisibleLines(text.slice(0, maxOutputLength))}
+          {text.length > maxOutputLength && '…'}
+        </output>
+      )}
     </form>
   )
 }
 
-/**
- * Returns a function that takes a method, path and body, and creates the `act` callback for an {@link ActionForm}
- * without inputs. `done` is called after each successful request.
- */
-export function useActions(done?: () => void) {
-  const { feed } = useSharedState()
-  return (method: string, path: string, json?: unknown) => async (): Promise<RequestResult> => {
-    const result = await request(feed, method, path, json)
-    if (!result.isOk) return result
-    done?.()
-    return { isOk: true, text: 'done' }
-  }
-}
-
-/** A text input for an {@link ActionForm}. */
+/** A text input for an {@link Action}. */
 export function Field({
   name,
   label,
@@ -84,7 +108,30 @@ export function Field({
   readonly wide?: boolean
 }) {
   const shown = { name, placeholder: label, 'aria-label': label, defaultValue: value, class: wide ? 'wide' : '' }
-  return <input {...shown} autocomplete="off" spellcheck={false} />
+  return <input {...shown} autocomplete="off" autocapitalize="off" spellcheck={false} />
+}
+
+/** Maximum length of a search. Two searches and the token must fit in one message to the peer. */
+const maxSearchLength = 256
+
+/** A search field that filters a list as the user types. */
+export function SearchField(props: {
+  readonly label: string
+  readonly placeholder?: string
+  readonly value: string
+  readonly onChange: (text: string) => void
+}) {
+  const { label, placeholder = label, value, onChange } = props
+  return (
+    <input
+      type="search"
+      class="search"
+      aria-label={label}
+      maxLength={maxSearchLength}
+      {...{ placeholder, value }}
+      onInput={({ currentTarget }) => onChange(currentTarget.value.slice(0, maxSearchLength))}
+    />
+  )
 }
 
 /** Returns a function that reads the inputs of a submitted form by name. */
@@ -94,59 +141,4 @@ export function readFormFields({ currentTarget }: SubmitEvent): (name: string) =
     const value = data.get(name)
     return typeof value === 'string' ? value : ''
   }
-}
-
-/**
- * The control for entering or clearing the access token. If the peer isn't configured with a token, this renders only a
- * "writable" or "read-only" label.
- */
-export function TokenControl() {
-  const { feed } = useSharedState()
-  const { mirror, status, wasTokenRejected, missingTokenReason } = useFeed('status')
-  const [isOpen, setOpen] = useState(false)
-  const { self } = mirror
-  if (missingTokenReason !== undefined) return null
-  if (status !== 'denied' && self?.writes !== 'token') {
-    return <span class="tag">{self?.writes === 'open' ? 'writable' : 'read-only'}</span>
-  }
-  if (self?.mayWrite && status !== 'denied') {
-    return (
-      <button type="button" onClick={() => feed.authorize(undefined)}>
-        Lock
-      </button>
-    )
-  }
-  const reason = wasTokenRejected ? 'Wrong token.' : status === 'denied' ? 'Access token required.' : ''
-  if (!isOpen && status !== 'denied' && !wasTokenRejected) {
-    return (
-      <button type="button" onClick={() => setOpen(true)}>
-        Unlock
-      </button>
-    )
-  }
-  const submit = (event: SubmitEvent): void => {
-    event.preventDefault()
-    const token = readFormFields(event)('token')
-    if (token !== '') feed.authorize(token)
-    setOpen(false)
-  }
-  return (
-    <form class="unlock" aria-label="Unlock" onSubmit={submit}>
-      <input
-        name="token"
-        type="password"
-        placeholder="token"
-        aria-label="Token"
-        autocomplete="current-password"
-        ref={(input) => input?.focus()}
-        onKeyDown={({ key }) => key === 'Escape' && setOpen(false)}
-      />
-      <button type="submit">Unlock</button>
-      {reason !== '' && (
-        <span class="bad" role="alert">
-          {reason}
-        </span>
-      )}
-    </form>
-  )
 }

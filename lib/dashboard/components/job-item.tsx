@@ -1,11 +1,11 @@
 import { useState } from 'preact/hooks'
 import type { JobRow, JobStatusRow } from '../../http/live/protocol.js'
-import { ActionForm, useActions } from './form.js'
+import { Action } from './form.js'
 import { plural, formatAge, escapeInvisibleLines } from '../data/format.js'
-import { useNow } from '../data/hooks.js'
+import { useNow, useSharedState } from '../data/hooks.js'
 import { countedStates, queuesLink } from '../data/queue-health.js'
-import { buildPath } from '../data/request.js'
-import { Text } from './text.js'
+import { request } from '../data/request.js'
+import { Message, Text } from './text.js'
 
 /** The states by which jobs can be listed. */
 export const jobStates = [...countedStates, 'finished'] as const
@@ -44,25 +44,18 @@ interface JobProps {
 
 /** A job, with the action buttons that apply to its state. */
 export function JobItem({ job, isOpen, reload }: JobProps & { readonly reload: () => void }) {
-  const act = useActions(reload)
+  const { feed } = useSharedState()
   const { token, state } = job
+  const send = (method: string, route: string) => () => request(feed, method, [route, token]).then(reload)
   return (
     <li>
       <JobSummary job={job} isOpen={isOpen} />
-      {state === 'dead' && (
-        <ActionForm label="Retry" about={token} act={act('POST', buildPath('retries', token))}>
-          {null}
-        </ActionForm>
-      )}
-      {state !== 'done' && state !== 'failed' && (
-        <ActionForm
-          label={state === 'dead' ? 'Discard' : 'Cancel'}
-          about={token}
-          act={act('DELETE', buildPath('jobs', token))}
-        >
-          {null}
-        </ActionForm>
-      )}
+      <div class="buttons">
+        {state === 'dead' && <Action label="Retry" about={token} act={send('POST', 'retries')} />}
+        {state !== 'done' && state !== 'failed' && (
+          <Action label={state === 'dead' ? 'Discard' : 'Cancel'} about={token} act={send('DELETE', 'jobs')} />
+        )}
+      </div>
     </li>
   )
 }
@@ -81,7 +74,7 @@ function JobSummary({ job, isOpen }: JobProps) {
       {error && (
         <p>
           {state !== 'dead' && state !== 'failed' && 'Previous attempt: '}
-          <b>{error.code}</b> <Text of={(error.reason ?? error.message).slice(0, maxPreviewLength)} className="bad" />
+          <b>{error.code}</b> <Message of={(error.reason ?? error.message).slice(0, maxPreviewLength)} />
         </p>
       )}
       {state !== 'failed' && (
@@ -130,7 +123,7 @@ function JobSummary({ job, isOpen }: JobProps) {
       {error?.stack !== undefined && (
         <details open={wasOpen}>
           <summary>Stack trace</summary>
-          <pre>{escapeInvisibleLines(error.stack)}</pre>
+          <pre tabIndex={0}>{escapeInvisibleLines(error.stack)}</pre>
         </details>
       )}
       {isOpen && error?.code === 'ERR_HANDLER' && error.stack === undefined && (

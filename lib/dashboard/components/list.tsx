@@ -1,13 +1,14 @@
 import type { ComponentChildren } from 'preact'
 import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks'
+import { Text } from './text.js'
 
 /** A column of a list. */
 export interface Column<Row> {
   readonly id: string
   readonly title: string
   readonly cell: (row: Row) => ComponentChildren
-  /** Returns the value to sort a row by. Undefined if the column isn't sortable. */
-  readonly sortBy?: (row: Row) => number | string
+  /** Returns the value to sort a row by. It is `remote` if the peer sorts, and undefined if nothing does. */
+  readonly sortBy?: ((row: Row) => number | string) | 'remote'
 }
 
 /** Props for a {@link List}. */
@@ -16,7 +17,9 @@ export interface ListProps<Row> {
   readonly columns: readonly Column<Row>[]
   readonly rows: readonly Row[]
   readonly getKey: (row: Row) => string
-  /** The text to show when there are no rows. */
+  /** Returns the text of a row that is a note, which spans all columns. */
+  readonly getNote?: (row: Row) => string | undefined
+  /** The text to show when there are no rows other than notes. */
   readonly empty: string
   /** The CSS class that sets the column widths. */
   readonly className: string
@@ -39,7 +42,7 @@ const overscanRows = 6
 
 /** A virtualized table. Only the visible rows are in the DOM, so it can be any length. */
 export function List<Row>(props: ListProps<Row>) {
-  const { label, columns, rows, getKey, empty, className, selectedKey, onSelect, sorting, onSort } = props
+  const { label, columns, rows, getKey, getNote, empty, className, selectedKey, onSelect, sorting, onSort } = props
   const scroller = useRef<HTMLDivElement>(null)
   const [top, setTop] = useState(0)
   const [height, setHeight] = useState(600)
@@ -88,6 +91,7 @@ export function List<Row>(props: ListProps<Row>) {
         <div class="body" role="rowgroup" style={{ height: `${rows.length * rowHeight}px` }}>
           {shown.map((row, i) => {
             const key = getKey(row)
+            const note = getNote?.(row)
             return (
               <div
                 key={key}
@@ -97,17 +101,23 @@ export function List<Row>(props: ListProps<Row>) {
                 style={{ transform: `translateY(${(first + i) * rowHeight}px)` }}
                 onClick={onSelect && (() => onSelect(row))}
               >
-                {columns.map(({ id, cell }) => (
-                  <div key={id} role="cell" class={`cell c-${id}`}>
-                    {cell(row)}
+                {note !== undefined ? (
+                  <div role="cell" class="cell gap">
+                    <Text of={note} />
                   </div>
-                ))}
+                ) : (
+                  columns.map(({ id, cell }) => (
+                    <div key={id} role="cell" class={`cell c-${id}`}>
+                      {cell(row)}
+                    </div>
+                  ))
+                )}
               </div>
             )
           })}
         </div>
       </div>
-      {rows.length === 0 && <p class="empty">{empty}</p>}
+      {rows.every((row) => getNote?.(row) !== undefined) && <p class="empty">{empty}</p>}
     </div>
   )
 }
@@ -147,7 +157,8 @@ export function sortRows<Row>(
   { id, isDescending }: Sorting,
   getKey: (row: Row) => string,
 ): Row[] {
-  const by = columns.find((column) => column.id === id)?.sortBy ?? getKey
+  const { sortBy } = columns.find((column) => column.id === id) ?? {}
+  const by = typeof sortBy === 'function' ? sortBy : getKey
   const sign = isDescending ? -1 : 1
   return [...rows]
     .map((row) => ({ row, value: by(row), key: getKey(row) }))

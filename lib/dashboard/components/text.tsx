@@ -1,6 +1,6 @@
 import type { ComponentChildren } from 'preact'
 import type { PeerRow } from '../../http/live/protocol.js'
-import { escapeInvisible } from '../data/format.js'
+import { escapeInvisible, escapeInvisibleLines } from '../data/format.js'
 
 /** Displays an untrusted string from the network. It isolates the text direction and escapes invisible characters. */
 export function Text({ of, className = '' }: { readonly of: string; readonly className?: string }) {
@@ -9,6 +9,11 @@ export function Text({ of, className = '' }: { readonly of: string; readonly cla
       {escapeInvisible(of)}
     </bdi>
   )
+}
+
+/** Like {@link Text}, but for the message of an error, whose line breaks it preserves. */
+export function Message({ of }: { readonly of: string }) {
+  return <bdi class="bad wrap">{escapeInvisibleLines(of)}</bdi>
 }
 
 /** Shows a peer's state as an icon, a word and a color. */
@@ -57,6 +62,41 @@ export function Panel(props: {
       {children}
     </section>
   )
+}
+
+/** A panel with the details of the selected row. `tools` are shown next to its close button. */
+export function SidePanel(props: {
+  readonly title: string
+  readonly label: string
+  readonly className?: string
+  readonly close: () => void
+  readonly tools?: ComponentChildren
+  readonly children: ComponentChildren
+}) {
+  const { title, label, className = '', close, tools, children } = props
+  return (
+    <aside class={`value ${className}`} aria-label={label}>
+      <header>
+        <h2>
+          <Text of={title} className="mono" />
+        </h2>
+        {tools}
+        <button type="button" onClick={close} aria-label="Close">
+          ✕
+        </button>
+      </header>
+      {children}
+    </aside>
+  )
+}
+
+/** Shows the message of an error, if there is one. */
+export function ErrorText({ of: error }: { readonly of: Error | undefined }) {
+  return error ? (
+    <p role="alert">
+      <Message of={error.message} />
+    </p>
+  ) : null
 }
 
 /** A button with a row's name, which expands or collapses its child rows. */

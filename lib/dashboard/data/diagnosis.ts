@@ -37,11 +37,23 @@ export function diagnoseMirror({
 }: Mirror): PageDiagnosis | undefined {
   if (!self) return undefined
   const rows = <Row>(table: ReadonlyMap<string, Row>): Row[] => [...table.values()]
-  const cluster = diagnose(self.name, rows(peers), rows(rumours), rows(refusals), rows(problems))
+  const unsolved = rows(problems).filter((problem) => !isCoveredByQueue(problem, queue, queues))
+  const cluster = diagnose(self.name, rows(peers), rows(rumours), rows(refusals), unsolved)
   const findings = findQueueProblems(queue, rows(queues))
   return findings.length > 0 && cluster.level === 'good'
     ? { level: 'warn', lines: [], findings }
     : { ...cluster, findings }
+}
+
+/**
+ * Whether a problem reports a dead letter that the queue's counts cover. The report lasts for a minute, even if the job
+ * is retried or discarded, whereas the counts are current.
+ */
+function isCoveredByQueue({ peer, cause }: ProblemRow, queue: Mirror['queue'], rows: Mirror['queues']): boolean {
+  const [, name] = /^the job \S+ of (".*") became a dead letter$/.exec(cause) ?? []
+  if (name === undefined || queue?.silentSince !== null) return false
+  const row = [...rows.values()].find(({ key }) => JSON.stringify(key) === name)
+  return row !== undefined && row.dead !== null && !row.otherQueues.split(', ').includes(peer)
 }
 
 /** Diagnoses a cluster from the tables of the peer named `self`. */

@@ -1,79 +1,53 @@
 import { Mirror } from '../../http/live/mirror.js'
-import { maxSearchRows, LiveCloseCode, liveProtocol, liveProtocolVersion } from '../../http/live/protocol.js'
-import type {
-  ActivityEntry,
-  KeyRow,
-  KeyQuery,
-  LiveMessage,
-  LiveSubscription,
-  ActivityQuery,
-  TableName,
-} from '../../http/live/protocol.js'
-import { isMissingToken } from '../../http/missing-token.js'
-import { routeURL, diagnoseConnection } from './address.js'
+import type { ActivityQuery, KeyQuery, LiveMessage, LiveSubscription, TableName } from '../../http/live/protocol.js'
+import { ActivityLog } from './activity-log.js'
+import { Connection } from './connection.js'
+import { KeyResults } from './key-results.js'
 
-const maxActivityEntries = 2_000
-const maxKeys = 1_000
 /** Maximum number of throughput samples kept per job name, which covers five minutes. */
 const maxJobSamples = 150
-/** Delay before reconnecting. It doubles with each attempt, up to `maxRetryDelayMs`. */
-const initialRetryDelayMs = 250
-const maxRetryDelayMs = 5_000
+/** How long to wait after the last keystroke before sending a search or filter. */
+const debounceMs = 150
+/** How often listeners are called in a background tab, which has no animation frames but still shows its title. */
+const backgroundNotifyMs = 1_000
 
 /** A part of the feed that components can listen to. */
 export type Topic = TableName | 'status' | 'history' | 'keys' | 'stream'
 
-/**
- * The state of the connection. `denied` means that the peer requires an access token for reading, and the page didn't
- * send a valid one.
- */
-export type ConnectionStatus = 'connecting' | 'live' | 'lost' | 'denied'
-
 /** The metrics for one job name at one point in time. Rates are per second, summed over all its workers. */
 export type JobSample = readonly [at: number, waiting: number, done: number, failed: number]
 
-/**
- * The dashboard's connection to the peer, and the data received over it. It reconnects automatically, keeping the same
- * search and filter.
- */
+/** The data that the dashboard has received from the peer. */
 export class Feed {
-  readonly mirror = new Mirror()
-  status: ConnectionStatus = 'connecting'
-  /** When the last message arrived, as a `performance.now()` value, or 0 if none has. */
-  receivedAt = 0
-  /** Up to `maxActivityEntries` activity entries, oldest first. */
-  activity: ActivityEntry[] = []
-  /** Number of activity entries that the peer dropped because there were too many. */
-  missed = 0
-  /** Up to `maxKeys` search results, indexed by {@link keyId}, with the most recently changed last. */
-  readonly keys = new Map<string, KeyRow>()
+  readonly connection = new Connection({
+    onOpen: () => {
+      this.#firstFilter = this.#subscription.stream ?? {}
+      return this.#subscription
+    },
+    onMessage: (message, isFirst) => this.#handleMessage(message, isFirst),
+    onChange: () => this.#notify('status'),
+    onAccessLost: () => this.#clear(),
+  })
+  mirror = new Mirror()
+  activity = new ActivityLog()
+  keys = new KeyResults()
   /** Up to `maxJobSamples` samples per job name, oldest first, collected since the page was opened. */
   readonly jobSamples = new Map<string, readonly JobSample[]>()
-  /** Number of keys that match the search. Undefined until the peer has responded. */
-  matchCount: number | undefined
-  token: string | undefined
-  wasTokenRejected = false
-  /** The peer's explanation if it denied access because it has no token. Only set while `status` is `denied`. */
-  missingTokenReason: string | undefined
-  /** A user-facing explanation of why the first connection failed. Undefined until the cause is known. */
-  connectionError: string | undefined
-  /** Whether `keys` contains every match. If not, the total count has to come from the peer. */
-  #hasAllKeys = false
-  #lastActivityId = 0
+  /** Number of times that the data has been cleared. Components must then discard what they hold, too. */
+  clearCount = 0
+  /** Number of connections so far. A request that was sent during an earlier one might never get a response. */
+  connectionCount = 0
   #subscription: LiveSubscription = { stream: {}, keys: null }
-  #socket: WebSocket | undefined
-  #retryDelayMs = initialRetryDelayMs
+  #unsent: LiveSubscription = {}
+  #sendTimer: ReturnType<typeof setTimeout> | undefined
+  /** The filter with which the current connection was opened. */
+  #firstFilter: ActivityQuery = {}
   readonly #listeners = new Map<Topic, Set<() => void>>()
   readonly #changedTopics = new Set<Topic>()
-  #isNotifyScheduled = false
 
-  constructor() {
-    this.#connect()
-  }
-
-  /** Returns the current time on the peer's clock, as Unix time in ms. It doesn't advance while disconnected. */
+  /** Returns the current time on the peer's clock, as Unix time in ms. It doesn't advance while the data is stale. */
   now(): number {
-    return this.status === 'live' ? this.mirror.at + (performance.now() - this.receivedAt) : this.mirror.at
+    return this.connection.status === 'live' ? this.connection.freshness.peerTime : this.mirror.at
   }
 
   /**
@@ -87,123 +61,61 @@ export class Feed {
 
   /** Starts a search over the keys of all peers. Pass null to end it. */
   search(keys: KeyQuery | null): void {
-    if (keys) this.matchCount = undefined
-    else this.keys.clear()
-    this.#updateSubscription({ keys })
+    this.keys.expect(keys)
+    this.#subscribe({ keys })
+    this.#notify('keys')
   }
 
   /** Sets the filter for activity entries. */
   filter(stream: ActivityQuery): void {
-    this.#updateSubscription({ stream })
+    this.#subscribe({ stream })
   }
 
-  /** Reconnects with the given token, or without one if it is undefined. */
-  authorize(token: string | undefined): void {
-    this.token = token
-    this.wasTokenRejected = false
-    this.#retryDelayMs = initialRetryDelayMs
-    this.#connect()
-  }
-
-  #updateSubscription(want: LiveSubscription): void {
+  #subscribe(want: LiveSubscription): void {
     this.#subscription = { ...this.#subscription, ...want }
-    if (this.status === 'live') this.#socket?.send(JSON.stringify({ type: 'want', want }))
+    this.#unsent = { ...this.#unsent, ...want }
+    clearTimeout(this.#sendTimer)
+    this.#sendTimer = setTimeout(() => {
+      this.connection.send(this.#unsent)
+      this.#unsent = {}
+    }, debounceMs)
   }
 
-  #connect(): void {
-    const socket = new WebSocket(routeURL('/live', 'ws'), liveProtocol)
-    this.#socket?.close()
-    this.#socket = socket
-    const ifCurrent = (run: () => void): void => {
-      if (this.#socket === socket) run()
-    }
-    socket.addEventListener('open', () => {
-      const token = this.token === undefined ? {} : { token: this.token }
-      socket.send(JSON.stringify({ type: 'hello', version: liveProtocolVersion, want: this.#subscription, ...token }))
-    })
-    socket.addEventListener('message', ({ data }) => {
-      ifCurrent(() => this.#handleMessage(JSON.parse(String(data)) as LiveMessage))
-    })
-    socket.addEventListener('close', ({ code, reason }) => ifCurrent(() => this.#handleClose(code, reason)))
+  #clear(): void {
+    this.mirror = new Mirror()
+    this.activity = new ActivityLog()
+    this.keys = new KeyResults()
+    this.jobSamples.clear()
+    this.#subscribe({ stream: {}, keys: null })
+    this.clearCount++
+    // The URL can contain a job name or token.
+    location.replace(location.hash.replace(/\?.*/s, '') || '#cluster')
+    this.#changedTopics.add('status')
+    this.#callListeners()
   }
 
-  #handleClose(code: number, reason: string): void {
-    this.#socket = undefined
-    this.#notify('status')
-    this.missingTokenReason = isMissingToken(reason) ? reason : undefined
-    if (this.missingTokenReason !== undefined) {
-      this.status = 'denied'
-      // Keep trying, so that the page asks for the token once the peer has been restarted with one.
-      return this.#reconnectLater()
-    }
-    if (code === LiveCloseCode.unauthorized && this.token !== undefined) {
-      // Retry without the token, because the peer might allow anonymous reads.
-      this.token = undefined
-      this.wasTokenRejected = true
-      return this.#connect()
-    }
-    if (code === LiveCloseCode.unauthorized) {
-      this.status = 'denied'
-      return
-    }
-    this.status = 'lost'
-    if (this.receivedAt === 0) {
-      void diagnoseConnection().then((connectionError) => {
-        this.connectionError = connectionError
-        this.#notify('status')
-      })
-    }
-    this.#reconnectLater()
-  }
-
-  #reconnectLater(): void {
-    setTimeout(() => this.#socket ?? this.#connect(), this.#retryDelayMs)
-    this.#retryDelayMs = Math.min(this.#retryDelayMs * 2, maxRetryDelayMs)
-  }
-
-  #handleMessage(message: LiveMessage): void {
-    this.receivedAt = performance.now()
+  #handleMessage(message: LiveMessage, isFirst: boolean): void {
     for (const table of this.mirror.apply(message)) this.#notify(table)
     if (message.type === 'snapshot') {
-      this.status = 'live'
-      this.missingTokenReason = undefined
-      this.#retryDelayMs = initialRetryDelayMs
-      this.#notify('status')
-      this.#notify('history')
-      return
+      if (isFirst) {
+        this.connectionCount++
+        this.activity.connect(this.#firstFilter)
+      }
+      return this.#notify('status', 'history', 'stream')
     }
-    const { sample, queue, stream, missed = 0, keys } = message
+    const { sample, queue, stream, filter, keys } = message
     if (queue !== undefined) this.#notify('queues')
     if (sample) {
       this.#sampleQueues()
       this.#notify('history')
     }
-    if (stream) {
-      // Assign local IDs, because the peer's IDs start over when it restarts.
-      const numbered = stream.map((entry) => ({ ...entry, id: ++this.#lastActivityId }))
-      this.activity = [...this.activity, ...numbered].slice(-maxActivityEntries)
-      this.missed += missed
+    if (stream || filter) {
+      this.activity.apply(message)
       this.#notify('stream')
     }
     if (!keys) return
-    if (keys.found) {
-      this.keys.clear()
-      this.matchCount = keys.found.count
-      this.#hasAllKeys = keys.found.count <= maxSearchRows
-    }
-    for (const row of keys.set ?? []) {
-      const id = keyId(row)
-      this.keys.delete(id)
-      this.keys.set(id, row)
-    }
-    for (const gone of keys.gone ?? []) this.keys.delete(keyId(gone))
-    if (this.matchCount !== undefined)
-      this.matchCount = this.#hasAllKeys ? this.keys.size : (keys.count ?? this.matchCount)
-    for (const id of this.keys.keys()) {
-      if (this.keys.size <= maxKeys) break
-      this.#hasAllKeys = false
-      this.keys.delete(id)
-    }
+    this.keys.apply(keys)
+    if (this.keys.isDepleted) this.search(this.#subscription.keys ?? null)
     this.#notify('keys')
   }
 
@@ -223,23 +135,21 @@ export class Feed {
     }
   }
 
-  #notify(topic: Topic): void {
-    this.#changedTopics.add(topic)
-    if (this.#isNotifyScheduled) return
-    this.#isNotifyScheduled = true
-    requestAnimationFrame(() => {
-      this.#isNotifyScheduled = false
-      const changed = [...this.#changedTopics]
-      this.#changedTopics.clear()
-      for (const each of changed) for (const listener of this.#listeners.get(each) ?? []) listener()
-    })
+  #notify(...topics: readonly Topic[]): void {
+    const isScheduled = this.#changedTopics.size > 0
+    for (const topic of topics) this.#changedTopics.add(topic)
+    if (isScheduled) return
+    const run = (): void => {
+      cancelAnimationFrame(frame)
+      clearTimeout(timer)
+      this.#callListeners()
+    }
+    const [frame, timer] = [requestAnimationFrame(run), setTimeout(run, backgroundNotifyMs)]
   }
-}
 
-/**
- * Returns a unique ID for a key and its owner (a peer or a shared data structure). NUL is a safe separator, because
- * owner names never contain it.
- */
-export function keyId({ peer, key }: { readonly peer: string; readonly key: string }): string {
-  return `${peer}\0${key}`
+  #callListeners(): void {
+    const changed = [...this.#changedTopics]
+    this.#changedTopics.clear()
+    for (const each of changed) for (const listener of this.#listeners.get(each) ?? []) listener()
+  }
 }

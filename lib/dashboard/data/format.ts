@@ -1,3 +1,5 @@
+import { naturalSortKey } from '../../http/live/key-order.js'
+
 /** The narrow no-break space that separates a number from its unit. */
 const narrowSpace = '\u202f'
 
@@ -35,7 +37,7 @@ export function formatLag(ms: number): string {
   return ms < 1 ? `<1${narrowSpace}ms` : formatDuration(ms < 10 ? Math.round(ms) : ms).replace('.0', '')
 }
 
-/** Formats an age, such as `5 s`, `3 min`, `2 h 5 min` or `4 d`. */
+/** Formats an age, such as `5 s`, `3 min`, `2 h 5 min` or `4 d 3 h`. */
 export function formatAge(ms: number): string {
   const seconds = Math.max(0, Math.floor(ms / 1_000))
   if (seconds < 60) return `${seconds}${narrowSpace}s`
@@ -44,7 +46,27 @@ export function formatAge(ms: number): string {
   const hours = Math.floor(minutes / 60)
   if (hours < 24)
     return minutes % 60 === 0 ? `${hours}${narrowSpace}h` : `${hours}${narrowSpace}h ${minutes % 60}${narrowSpace}min`
-  return `${Math.floor(hours / 24)}${narrowSpace}d`
+  return hours < 240 ? formatInterval(hours * 3_600_000) : `${Math.floor(hours / 24)}${narrowSpace}d`
+}
+
+/** The units of an interval, with their lengths in ms. */
+export const intervalUnits = [
+  ['d', 86_400_000],
+  ['h', 3_600_000],
+  ['min', 60_000],
+  ['s', 1_000],
+  ['ms', 1],
+] as const
+
+/** Formats a configured interval exactly, such as `1 min 30 s`. */
+export function formatInterval(ms: number): string {
+  let left = ms
+  const parts = intervalUnits.flatMap(([unit, length]) => {
+    const count = length === 1 ? left : Math.floor(left / length)
+    left -= count * length
+    return count === 0 ? [] : `${count}${narrowSpace}${unit}`
+  })
+  return parts.join(' ')
 }
 
 /** Formats a time of day, such as `13:05:07`. */
@@ -75,11 +97,6 @@ export function formatList(names: readonly string[], limit = 3): string {
   return `${names.slice(0, limit).join(', ')} and ${names.length - limit} more`
 }
 
-/** Returns a sort key in which numbers are zero-padded, so that 9 sorts before 10. */
-export function naturalSortKey(name: string): string {
-  return name.replace(/\d+/g, (digits) => digits.padStart(6, '0'))
-}
-
 /** Compares names in natural order (see {@link naturalSortKey}). */
 export function compareNames(a: string, b: string): number {
   return naturalSortKey(a) < naturalSortKey(b) ? -1 : 1
@@ -96,6 +113,13 @@ export function escapeInvisible(text: string): string {
 /** Like {@link escapeInvisible}, but preserves line breaks. */
 export function escapeInvisibleLines(text: string): string {
   return text.split('\n').map(escapeInvisible).join('\n')
+}
+
+/** Like {@link escapeInvisibleLines}, but for JSON text, which still has the same value afterward. */
+export function escapeInvisibleJSON(json: string): string {
+  return json.replace(invisiblePattern, (character) => {
+    return character === '\n' ? character : `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`
+  })
 }
 
 const invisiblePattern = new RegExp(

@@ -1,7 +1,6 @@
 import { createContext } from 'preact'
 import { useContext, useEffect, useLayoutEffect, useReducer, useState } from 'preact/hooks'
 import type { Feed, Topic } from './feed.js'
-import { request } from './request.js'
 
 /** State that all components share. */
 export interface SharedState {
@@ -24,6 +23,12 @@ export function useSharedState(): SharedState {
 /** Returns the feed, and re-renders the component when one of these topics changes. */
 export function useFeed(...topics: readonly Topic[]): Feed {
   const { feed } = useSharedState()
+  useFeedUpdates(feed, topics)
+  return feed
+}
+
+/** Re-renders the component when one of a feed's topics changes. */
+export function useFeedUpdates(feed: Feed, topics: readonly Topic[]): void {
   const [, rerender] = useReducer<number, undefined>((n) => n + 1, 0)
   // `useEffect` would only subscribe after paint, so the view could miss a change in between.
   useLayoutEffect(() => {
@@ -32,55 +37,21 @@ export function useFeed(...topics: readonly Topic[]): Feed {
       for (const off of unsubscribers) off()
     }
   }, [feed, ...topics])
-  return feed
 }
 
-/** Delay between a polling response and the next request. */
-const pollIntervalMs = 2_000
-
-/**
- * Polls a path with GET requests. Returns the latest JSON response, a function that reloads immediately, and the error
- * from the last request, if any. Polling stops if the peer responds with `ERR_OPTION`, or if `isFinal` returns true for
- * a response.
- */
-export function usePolling<T>(
-  path: string,
-  isFinal?: (value: T) => boolean,
-): readonly [last: T | undefined, reload: () => void, problem?: string] {
-  const { feed } = useSharedState()
-  const [round, setRound] = useState(0)
-  const [last, setLast] = useState<{ readonly path: string; readonly value: T }>()
-  const [problem, setProblem] = useState<string>()
-  const reload = (): void => setRound((previous) => previous + 1)
+/** Re-renders the component once per second. */
+export function useInterval(): void {
+  const [, rerender] = useReducer<number, undefined>((n) => n + 1, 0)
   useEffect(() => {
-    let isCurrent = true
-    let timer: ReturnType<typeof setTimeout> | undefined
-    void request(feed, 'GET', path).then(({ isOk, text }) => {
-      if (!isCurrent) return
-      const value = isOk ? (JSON.parse(text) as T) : undefined
-      if (value !== undefined) setLast({ path, value })
-      setProblem(isOk ? undefined : text)
-      if (value === undefined ? !text.startsWith('ERR_OPTION') : !isFinal?.(value))
-        timer = setTimeout(reload, pollIntervalMs)
-    })
-    return () => {
-      isCurrent = false
-      clearTimeout(timer)
-    }
-  }, [feed, path, round])
-  const value = last?.path === path ? last.value : undefined
-  return problem === undefined ? [value, reload] : [value, reload, problem]
-}
-
-/** Returns the current time on the peer's clock, as Unix time in ms. It updates once per second. */
-export function useNow(): number {
-  const { feed } = useSharedState()
-  const [now, setNow] = useState(feed.now())
-  useEffect(() => {
-    const timer = setInterval(() => setNow(feed.now()), 1_000)
+    const timer = setInterval(() => rerender(undefined), 1_000)
     return () => clearInterval(timer)
-  }, [feed])
-  return Math.max(now, feed.mirror.at)
+  }, [])
+}
+
+/** Returns the current time on the peer's clock, as Unix time in ms, and re-renders the component once per second. */
+export function useNow(): number {
+  useInterval()
+  return useSharedState().feed.now()
 }
 
 /** Returns the fragment of the page's URL, without the `#`. */

@@ -1,55 +1,75 @@
 import { routeURL } from './address.js'
 import type { Feed } from './feed.js'
 
-/** The result of a {@link request}. */
-export interface RequestResult {
-  readonly isOk: boolean
-  /** The response body, or a user-facing message. */
-  readonly text: string
+/** The segments of a route's path, not yet percent-encoded. */
+export type Path = readonly string[]
+
+/** Options for {@link request}. */
+export interface RequestOptions {
+  readonly query?: Readonly<Record<string, string | number | undefined>>
+  /** The body, as JSON text. */
+  readonly body?: string
+  readonly signal?: AbortSignal
 }
 
-/** Sends a request to the peer, with the token if the user entered one. Never rejects. */
-export async function request(feed: Feed, method: string, path: string, json?: unknown): Promise<RequestResult> {
-  const { token } = feed
-  const headers = {
-    accept: 'application/json',
-    ...(json !== undefined && { 'content-type': 'application/json' }),
-    ...(token !== undefined && { authorization: `Bearer ${token}` }),
-  }
-  try {
-    const body = json === undefined ? null : JSON.stringify(json)
-    const response = await fetch(routeURL(path), { method, headers, body, cache: 'no-store', redirect: 'error' })
-    const text = (await response.text()).trim()
-    return {
-      isOk: response.ok,
-      text: response.ok ? text || 'done' : parseErrorMessage(text) || `status ${response.status}`,
-    }
-  } catch {
-    return { isOk: false, text: 'no response from the peer' }
-  }
-}
+/** A failed request. Its message is meant for the user. */
+export class RequestError extends Error {
+  /** The HTTP status, or 0 if there was no response. */
+  readonly status: number
+  /** The peer's error code, if the response came from a peer. */
+  readonly code: string | undefined
 
-function parseErrorMessage(text: string): string {
-  try {
-    const { error } = JSON.parse(text) as { error?: { code?: string; message?: string } }
-    return [error?.code, error?.message].filter((part) => part !== undefined).join(': ')
-  } catch {
-    return text
-  }
-}
-
-/** Parses user input as JSON, or returns it as a string if it isn't valid JSON. */
-export function parseInput(text: string): unknown {
-  try {
-    return JSON.parse(text)
-  } catch {
-    return text
+  constructor(message: string, status = 0, code?: string) {
+    super(message)
+    this.status = status
+    this.code = code
   }
 }
 
 /**
- * Percent-encodes the segments and joins them into a URL path. A lone surrogate can't be encoded, so it becomes U+FFFD.
+ * Sends a request to the peer, with the token if the user entered one. Resolves with the parsed response, if it has a
+ * body.
+ *
+ * @throws RequestError
  */
-export function buildPath(...segments: readonly string[]): string {
-  return `/${segments.map((segment) => encodeURIComponent(segment.replaceAll(/\p{Surrogate}/gu, '\ufffd'))).join('/')}`
+export async function request<T>(feed: Feed, method: string, path: Path, options: RequestOptions = {}): Promise<T> {
+  const { query = {}, body = null, signal = null } = options
+  const { token } = feed.connection
+  const encodedPath = `/${path.map(encodeSegment).join('/')}`
+  const url = routeURL(encodedPath)
+  for (const [name, value] of Object.entries(query)) if (value !== undefined) url.searchParams.set(name, String(value))
+  const headers = {
+    accept: 'application/json',
+    'telepathine-sent-path': encodedPath,
+    ...(body !== null && { 'content-type': 'application/json' }),
+    ...(token !== undefined && { authorization: `Bearer ${token}` }),
+  }
+  const doubt = method === 'GET' ? '' : ' The action may have taken effect anyway.'
+  const [{ ok, status }, text] = await fetch(url, {
+    method,
+    headers,
+    body,
+    signal,
+    cache: 'no-store',
+    redirect: 'error',
+  })
+    .then(async (response) => [response, await response.text()] as const)
+    .catch(() => Promise.reject(new RequestError(`The peer is not responding.${doubt}`)))
+  const proxyError = new RequestError(`A proxy responded with status ${status} instead of the peer.${doubt}`, status)
+  let json: unknown
+  try {
+    json = text === '' ? undefined : JSON.parse(text)
+  } catch {
+    throw proxyError
+  }
+  if (ok) return json as T
+  const { code, message } = (json as { error?: { code?: string; message?: string } } | undefined)?.error ?? {}
+  throw code === undefined ? proxyError : new RequestError(`${code}: ${message}`, status, code)
+}
+
+/** Percent-encodes a name. Rejects one that can't be part of a URL, because the request would act on something else. */
+function encodeSegment(name: string): string {
+  if (!/^\.{0,2}$|\p{Surrogate}/u.test(name)) return encodeURIComponent(name)
+  const message = `A browser can't put the name ${JSON.stringify(name)} in a URL. Use the CLI or the library instead.`
+  throw new RequestError(message, 400, 'ERR_KEY')
 }

@@ -2,7 +2,16 @@ import { type PeerRow, type QueueRow, sampleFields } from '../../http/live/proto
 import { LagChart, TrafficChart } from '../components/charts.js'
 import { diagnoseMirror } from '../data/diagnosis.js'
 import { SuspicionsPanel } from './disputes.js'
-import { formatBytes, formatCount, formatLag, plural, formatRate, formatAge, escapeInvisible } from '../data/format.js'
+import {
+  formatBytes,
+  formatCount,
+  formatLag,
+  plural,
+  formatRate,
+  formatAge,
+  formatTime,
+  escapeInvisible,
+} from '../data/format.js'
 import { useFeed, useNow } from '../data/hooks.js'
 import { queuesLink, formatTotal, findUnhealthyQueues } from '../data/queue-health.js'
 import { PeerList } from './peers.js'
@@ -32,9 +41,16 @@ export function ClusterView() {
 }
 
 function HealthSummary() {
-  const { mirror } = useFeed('peers', 'rumours', 'refusals', 'problems', 'queues', 'status')
+  const { mirror, connection } = useFeed('peers', 'rumours', 'refusals', 'problems', 'queues', 'status')
   const diagnosis = diagnoseMirror(mirror)
   if (!diagnosis) return null
+  if (connection.status !== 'live') {
+    return (
+      <section class="health unknown" aria-label="Cluster health" aria-live="polite">
+        <p>The health of the cluster is unknown. This page shows its state at {formatTime(mirror.at)}.</p>
+      </section>
+    )
+  }
   const { level, lines, findings } = diagnosis
   const ofCluster = lines.map((line) => <p key={line}>{line}</p>)
   const ofQueue = findings.map(({ text, link }, at) => (

@@ -1,11 +1,12 @@
-import { useEffect, useState } from 'preact/hooks'
+import { useState } from 'preact/hooks'
 import type { JobRow, QueueRow } from '../../http/live/protocol.js'
+import { Action } from '../components/form.js'
+import { JobList, maxPreviewLength } from '../components/job-item.js'
+import { ErrorText } from '../components/text.js'
 import { formatCount, formatDateTime, plural } from '../data/format.js'
 import { useSharedState } from '../data/hooks.js'
-import { readFormFields } from '../components/form.js'
-import { JobList, maxPreviewLength } from '../components/job-item.js'
-import { buildPath, request } from '../data/request.js'
-import { Text } from '../components/text.js'
+import { usePolling } from '../data/polling.js'
+import { request } from '../data/request.js'
 
 /** Maximum number of dead letters that the peer returns in an unpaginated list. */
 const maxDeadLetters = 100
@@ -15,41 +16,25 @@ const maxDeadLetters = 100
  * expensive for the broker, so the list is only reloaded when the dead letter count changes or the user refreshes it.
  */
 export function NewestDeadLetters({ row: { key: name, dead } }: { readonly row: QueueRow }) {
-  const { feed } = useSharedState()
-  const [round, setRound] = useState(0)
-  const [found, setFound] = useState<{ readonly of: string; readonly letters: readonly JobRow[] | string }>()
-  const [isBusy, setBusy] = useState(false)
-  const wanted = `${dead} ${round}`
-  const reload = (): void => setRound(round + 1)
-  useEffect(() => {
-    // Only send one request at a time, however fast jobs are failing.
-    if (isBusy || found?.of === wanted) return
-    setBusy(true)
-    void request(feed, 'GET', `${buildPath('queues', name)}?order=newest&preview=${maxPreviewLength}`).then(
-      ({ isOk, text }) => {
-        setFound({ of: wanted, letters: isOk ? (JSON.parse(text) as JobRow[]) : text })
-        setBusy(false)
-      },
-    )
-  }, [feed, name, wanted, isBusy])
-  const letters = found?.letters
-  if (letters === undefined) return <p class="faint">…</p>
-  const isText = typeof letters === 'string'
+  const {
+    value: letters,
+    error,
+    reload,
+  } = usePolling<readonly JobRow[]>(['queues', name], {
+    query: { order: 'newest', preview: maxPreviewLength },
+    isFinal: () => true,
+    version: dead,
+  })
   return (
     <>
       <p class="faint">
-        {isText ? '' : truncationNotice(letters.length, dead)}
-        <button type="button" class="link" onClick={reload} disabled={isBusy}>
+        {letters && truncationNotice(letters.length, dead)}
+        <button type="button" class="link" onClick={reload}>
           refresh
         </button>
       </p>
-      {isText ? (
-        <p class="bad" role="alert">
-          <Text of={letters} />
-        </p>
-      ) : (
-        <JobList jobs={letters} state="dead" reload={reload} />
-      )}
+      <ErrorText of={error} />
+      {letters && <JobList jobs={letters} state="dead" reload={reload} />}
     </>
   )
 }
@@ -60,73 +45,77 @@ function truncationNotice(listed: number, dead: number | null): string {
   return listed < maxDeadLetters ? '' : `Showing the newest ${listed} of up to 10,000 scanned. There may be more. `
 }
 
-/** Selects which of a job name's dead letters to discard. */
-interface DiscardFilter {
-  readonly before?: number
+/** The dead letters that a discard has removed, or would remove. */
+interface Discard {
+  /** Limits the discard to the jobs that were enqueued before this time. */
+  readonly before?: number | undefined
+  readonly count: number
+  /** Whether `count` is only a lower bound. */
+  readonly isCut: boolean
+  /** Whether the count has grown since the user was first asked. */
+  readonly hasGrown?: boolean
 }
 
-/**
- * Controls for discarding all of a job name's dead letters, or only the older ones. Shows the count and asks for
- * confirmation first.
- */
-export function DiscardAllControls({ name, done }: { readonly name: string; readonly done: () => void }) {
+/** Buttons that retry or discard all of a job name's dead letters. A discard shows the count and asks first. */
+export function BulkActions({ row: { key: name, dead }, done }: { readonly row: QueueRow; readonly done: () => void }) {
   const { feed } = useSharedState()
-  const [step, setStep] = useState<{ text: string; toConfirm?: DiscardFilter; isBusy?: true; isError?: true }>({
-    text: '',
-  })
-  const send = async (filter: DiscardFilter, { dryRun = false } = {}): Promise<void> => {
-    setStep({ text: dryRun ? 'Counting…' : 'Discarding…', isBusy: true })
-    const { isOk, text } = await request(feed, 'POST', '/discards', { name, ...filter, dryRun })
-    if (!isOk) return setStep({ text, isError: true })
-    const found = JSON.parse(text) as { count: number; isCut: boolean }
-    const when = filter.before === undefined ? '' : ` enqueued before ${formatDateTime(filter.before)}`
-    const letters = `${found.isCut ? 'at least ' : ''}${plural(found.count, 'dead letter')}${when}`
-    if (!dryRun) {
-      done()
-      return setStep({ text: `Discarded ${letters}.` })
-    }
-    if (found.count === 0 && !found.isCut) return setStep({ text: `There are no dead letters${when}.` })
-    setStep({
-      text: `Discard ${letters}${when === '' ? ' of any age' : ''}? This cannot be undone.`,
-      toConfirm: filter,
+  const [step, setStep] = useState<Discard | string>()
+  const send = async (before: number | undefined, dryRun: boolean): Promise<Discard> => {
+    const body = JSON.stringify({ name, before, dryRun })
+    return { before, ...(await request<Discard>(feed, 'POST', ['discards'], { body })) }
+  }
+  const ask = async (before?: number): Promise<void> => {
+    setStep(undefined)
+    const found = await send(before, true)
+    setStep(found.count === 0 && !found.isCut ? `There are no dead letters${describeAge(found)}.` : found)
+  }
+  const confirm = async ({ before, count, hasGrown }: Discard): Promise<void> => {
+    // Only ask again once, because the count never settles while jobs keep failing.
+    const current = hasGrown ? undefined : await send(before, true)
+    if (current && current.count > count) return setStep({ ...current, hasGrown: true })
+    setStep(`Discarded ${describeDiscard(await send(before, false))}.`)
+    done()
+  }
+  const retry = async (): Promise<void> => {
+    const { retried } = await request<{ retried: number }>(feed, 'POST', ['retries'], {
+      body: JSON.stringify({ name }),
     })
+    setStep(`Retried ${plural(retried, 'dead letter')}.`)
+    done()
   }
-  const submit = (event: SubmitEvent): void => {
-    event.preventDefault()
-    void send({ before: new Date(readFormFields(event)('before')).getTime() }, { dryRun: true })
-  }
-  const { text, toConfirm, isBusy = false, isError } = step
   return (
-    <>
-      <button type="button" disabled={isBusy} onClick={() => void send({}, { dryRun: true })}>
-        Discard all…
-      </button>
-      <form
-        class="act"
-        aria-label="Discard old dead letters"
-        onSubmit={submit}
-        onInput={() => toConfirm && setStep({ text: '' })}
-      >
-        <input type="datetime-local" name="before" aria-label="Enqueued before" required />
-        <button type="submit" disabled={isBusy}>
-          Discard older…
-        </button>
-      </form>
-      {text !== '' && (
-        <p class={toConfirm ? 'question' : isError ? 'bad' : ''} role="alert">
-          <Text of={text} />
-          {toConfirm && (
-            <>
-              <button type="button" onClick={() => void send(toConfirm)}>
-                Yes, discard
-              </button>
-              <button type="button" onClick={() => setStep({ text: '' })}>
-                Keep them
-              </button>
-            </>
-          )}
-        </p>
+    <div class="bulk">
+      {dead !== 0 && <Action label="Retry all" about={`${name} dead letters`} act={retry} />}
+      <Action label="Discard all…" act={() => ask()} />
+      <Action label="Discard older…" act={(field) => ask(new Date(field('before')).getTime())}>
+        <input
+          type="datetime-local"
+          name="before"
+          aria-label="Enqueued before"
+          required
+          onInput={() => setStep(undefined)}
+        />
+      </Action>
+      {typeof step === 'string' && <p role="alert">{step}</p>}
+      {typeof step === 'object' && (
+        <div class="question" role="alert">
+          {step.hasGrown && 'More jobs have failed since you were asked, and any that fail now are included too. '}
+          Discard {describeDiscard(step)}
+          {step.before === undefined && ' of any age'}? This cannot be undone.
+          <Action label="Yes, discard" about={formatCount(step.count)} act={() => confirm(step)} />
+          <button type="button" onClick={() => setStep(undefined)}>
+            Keep them
+          </button>
+        </div>
       )}
-    </>
+    </div>
   )
+}
+
+function describeDiscard(discard: Discard): string {
+  return `${discard.isCut ? 'at least ' : ''}${plural(discard.count, 'dead letter')}${describeAge(discard)}`
+}
+
+function describeAge({ before }: Discard): string {
+  return before === undefined ? '' : ` enqueued before ${formatDateTime(before)}`
 }

@@ -46,7 +46,7 @@ export function EntityPanel({ rows }: { readonly rows: readonly EntityRow[] }) {
       ),
   }
   return (
-    <Panel title="Entities" note={plural(types.size, 'type')}>
+    <Panel title="Entities" className="fitted" note={plural(types.size, 'type')}>
       <List
         label="Entities by type and host"
         className="entities"

@@ -1,20 +1,19 @@
-import { useEffect, useRef, useState } from 'preact/hooks'
-import { activityKinds, type ActivityEntry, type ActivityKind } from '../../http/live/protocol.js'
-import { Field, ActionForm } from '../components/form.js'
+import { useState } from 'preact/hooks'
+import { activityKinds, maxActivityEntries, type ActivityEntry, type ActivityKind } from '../../http/live/protocol.js'
+import { Action, Field, SearchField } from '../components/form.js'
+import { List, type Column } from '../components/list.js'
+import { Panel, Text } from '../components/text.js'
+import { type ActivityLog, type ActivityRow, selectActivity } from '../data/activity-log.js'
 import { formatCount, formatPreciseTime } from '../data/format.js'
 import { useFeed, useSharedState } from '../data/hooks.js'
-import { List, type Column } from '../components/list.js'
-import { buildPath, request, parseInput } from '../data/request.js'
-import { Panel, Text } from '../components/text.js'
+import { requireText, toJSONText } from '../data/input.js'
+import { request } from '../data/request.js'
 
 /** The filter of the Events view. It is preserved while another view is open. */
 export interface EventsQuery {
   readonly text: string
   readonly kinds: readonly ActivityKind[]
 }
-
-/** How long to wait after the last keystroke before applying the filter. */
-const debounceMs = 150
 
 /**
  * Returns the display label for an activity kind. This is the kind's name, except that the protocol's `rumour` kind is
@@ -53,39 +52,29 @@ export function EventsView({
   readonly query: EventsQuery
   readonly onChange: (query: EventsQuery) => void
 }) {
-  const feed = useFeed('stream', 'status')
-  const [paused, setPaused] = useState<{ readonly rows: readonly ActivityEntry[] }>()
-  const isFirst = useRef(true)
+  const { items } = useFeed('stream').activity
+  const [paused, setPaused] = useState<ActivityLog['items']>()
   const { text, kinds } = query
-  useEffect(() => {
-    // Skip the first render, because the feed already has this filter.
-    if (isFirst.current) return void (isFirst.current = false)
-    const timer = setTimeout(() => feed.filter({ text, kinds }), debounceMs)
-    return () => clearTimeout(timer)
-  }, [feed, text, kinds])
-  const wanted = text.toLowerCase()
-  const rows = (paused?.rows ?? feed.activity)
-    .filter(({ kind, peer, name }) => kinds.includes(kind) && `${peer} ${name}`.toLowerCase().includes(wanted))
-    .reverse()
-  const waiting = paused ? (feed.activity.at(-1)?.id ?? 0) - (paused.rows.at(-1)?.id ?? 0) : 0
-  const togglePause = (): void => setPaused(paused ? undefined : { rows: feed.activity })
+  const rows = selectActivity(paused ?? items, query)
+  const isFull = (paused ?? items).filter(isEntry).length === maxActivityEntries
+  const isFiltered = text !== '' || kinds.length < activityKinds.length
+  const empty = isFiltered ? 'No events match the filter.' : 'No events have been received yet.'
+  const togglePause = (): void => setPaused(paused ? undefined : items)
   const toggle = (kind: ActivityKind): void => {
     onChange({ text, kinds: kinds.includes(kind) ? kinds.filter((each) => each !== kind) : [...kinds, kind] })
   }
   return (
     <main class="single">
-      <Panel title="Events" note={feed.missed > 0 ? `${formatCount(feed.missed)} more not shown` : undefined}>
+      <Panel title="Events" note={isFull ? `only the latest ${formatCount(maxActivityEntries)} are kept` : undefined}>
         <div class="bar">
-          <input
-            type="search"
-            class="search"
+          <SearchField
+            label="Search events"
             placeholder="Search name or peer"
-            aria-label="Search events"
             value={text}
-            onInput={({ currentTarget }) => onChange({ kinds, text: currentTarget.value })}
+            onChange={(typed) => onChange({ kinds, text: typed })}
           />
           <button type="button" class="pause" aria-pressed={paused !== undefined} onClick={togglePause}>
-            {paused ? `Resume${waiting > 0 ? ` (${formatCount(waiting)} new)` : ''}` : 'Pause'}
+            {paused ? `Resume${formatNewCount(paused, items, query)}` : 'Pause'}
           </button>
           <span class="kinds" role="group" aria-label="Kinds">
             {activityKinds.map((kind) => (
@@ -104,9 +93,11 @@ export function EventsView({
         <List
           label="Events, newest first"
           className="events"
-          {...{ columns, rows }}
+          columns={columns as readonly Column<ActivityRow>[]}
+          rows={rows}
+          getNote={(row) => (row.kind === 'gap' ? row.text : undefined)}
           getKey={({ id }) => String(id)}
-          empty={kinds.length === 0 ? 'Select at least one event kind.' : 'No events since this page was opened.'}
+          empty={kinds.length === 0 ? 'Select at least one event kind.' : empty}
         />
         <SayForm />
       </Panel>
@@ -114,21 +105,36 @@ export function EventsView({
   )
 }
 
+function isEntry({ kind }: { readonly kind: string }): boolean {
+  return kind !== 'gap'
+}
+
+/** Formats the number of matching entries that have arrived since the view was paused. */
+function formatNewCount(paused: ActivityLog['items'], items: ActivityLog['items'], query: EventsQuery): string {
+  const lastId = paused.at(-1)?.id ?? 0
+  const rows = selectActivity(items, query).filter(({ id }) => id > lastId)
+  const count = rows.filter(isEntry).length
+  const isLowerBound = count < rows.length || (items[0]?.id ?? 0) > lastId + 1
+  return count === 0 ? '' : ` (${formatCount(count)}${isLowerBound ? '+' : ''} new)`
+}
+
 function SayForm() {
   const { feed } = useSharedState()
+  const say = async (field: (name: string) => string): Promise<string> => {
+    const event = requireText(field('event'), 'the name of an event')
+    await request(feed, 'POST', ['events', event], { body: toJSONText(field('data')) })
+    return `Published ${JSON.stringify(event)}.`
+  }
   return (
-    <ActionForm
-      label="Say"
-      act={(field) => request(feed, 'POST', buildPath('events', field('event')), parseInput(field('data')))}
-    >
+    <Action label="Say" act={say}>
       <Field name="event" label="event" />
       <Field name="data" label="data: JSON or text" wide />
-    </ActionForm>
+    </Action>
   )
 }
 
 function severityClass({ kind, name }: ActivityEntry): string {
-  if (kind === 'peer') return name === 'failed' ? 'dead' : name === 'is there' ? 'alive' : 'left'
+  if (kind === 'peer') return name === 'dead' || name === 'alive' ? name : 'left'
   if (kind === 'rumour') return name === 'alive' ? 'alive' : name === 'dead' ? 'dead' : 'suspect'
   return kind === 'missed' || kind === 'rejected' ? 'suspect' : kind
 }

@@ -1,10 +1,10 @@
 import type { JobStatusRow } from '../../http/live/protocol.js'
-import { usePolling } from '../data/hooks.js'
+import { useFeed } from '../data/hooks.js'
+import { usePolling } from '../data/polling.js'
 import { queuesLink } from '../data/queue-health.js'
-import { buildPath } from '../data/request.js'
 import { readFormFields, useWriteAccess } from '../components/form.js'
 import { JobItem } from '../components/job-item.js'
-import { Text } from '../components/text.js'
+import { ErrorText, SidePanel, Text } from '../components/text.js'
 
 /** Maximum length of a job's input or result in the details panel, in characters. */
 const maxValueLength = 20_000
@@ -36,17 +36,9 @@ export function JobSearch() {
 export function JobDetails({ token, close }: { readonly token: string; readonly close: () => void }) {
   const { mayWrite, reason } = useWriteAccess()
   return (
-    <aside class="value jobs" aria-label="Job details">
-      <header>
-        <h2>
-          <Text of={token} className="mono" />
-        </h2>
-        <button type="button" onClick={close} aria-label="Close">
-          ✕
-        </button>
-      </header>
+    <SidePanel title={token} label="Job details" className="jobs" close={close}>
       {mayWrite ? <JobStatusPanel token={token} /> : <p class="faint">Jobs contain private data. {reason}</p>}
-    </aside>
+    </SidePanel>
   )
 }
 
@@ -59,20 +51,25 @@ function canStopPolling({ state }: JobStatusRow): boolean {
 }
 
 function JobStatusPanel({ token }: { readonly token: string }) {
-  const [job, reload, problem] = usePolling(
-    `${buildPath('jobs', token, 'status')}?preview=${maxValueLength}`,
-    canStopPolling,
-  )
-  if (problem !== undefined)
-    return (
-      <p class="bad" role="alert">
-        <Text of={problem} />
-      </p>
-    )
-  if (job === undefined) return <p class="faint">…</p>
+  const { queues } = useFeed('queues').mirror
+  const {
+    value: job,
+    error,
+    reload,
+  } = usePolling(['jobs', token, 'status'], {
+    query: { preview: maxValueLength },
+    isFinal: canStopPolling,
+    // Someone else might have retried or discarded this job.
+    version: [...queues.values()].reduce((sum, { dead }) => sum + (dead ?? 0), 0),
+  })
+  if (error?.status === 404 || !/^[\w-]{24}$/.test(token)) {
+    return <p role="alert">No job has this token, or its outcome has expired. A token has 24 characters.</p>
+  }
+  if (job === undefined) return error ? <ErrorText of={error} /> : <p class="faint">…</p>
   const { name, state } = job
   return (
     <>
+      <ErrorText of={error} />
       <p>
         State: <b>{state}</b>
         {name !== undefined && (

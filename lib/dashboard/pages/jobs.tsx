@@ -1,14 +1,15 @@
 import { useState } from 'preact/hooks'
 import type { FinishedJobsPage, JobPage, QueueRow } from '../../http/live/protocol.js'
 import { ThroughputChart } from '../components/charts.js'
-import { DiscardAllControls, NewestDeadLetters } from './dead-letters.js'
-import { ActionForm, useActions, useWriteAccess } from '../components/form.js'
+import { BulkActions, NewestDeadLetters } from './dead-letters.js'
+import { Action, useWriteAccess } from '../components/form.js'
 import { formatCount, plural } from '../data/format.js'
-import { usePolling } from '../data/hooks.js'
+import { useSharedState } from '../data/hooks.js'
+import { usePolling } from '../data/polling.js'
 import { JobList, jobStates, maxPreviewLength, type JobState } from '../components/job-item.js'
 import { countedStates, queuesLink, formatTotal } from '../data/queue-health.js'
-import { buildPath } from '../data/request.js'
-import { Text } from '../components/text.js'
+import { request } from '../data/request.js'
+import { ErrorText, SidePanel, Text } from '../components/text.js'
 
 /** Number of jobs per page. */
 const pageSize = 20
@@ -32,28 +33,16 @@ export function JobNamePanel({
   readonly close: () => void
 }) {
   const { mayWrite, reason } = useWriteAccess()
-  const act = useActions()
+  const { feed } = useSharedState()
   const { key: name, isPaused, perSecond, concurrency, groupConcurrency, workerCount: workers, workerNames } = row
   const [first] = useState(() => defaultJobState(row))
   const [cleanups, setCleanups] = useState(0)
   const state = jobStates.find((each) => each === wanted) ?? first
+  const togglePause = (): Promise<void> =>
+    request(feed, 'PUT', ['queues', name], { body: JSON.stringify({ isPaused: !isPaused }) })
+  const tools = <Action label={isPaused ? 'Resume' : 'Pause'} about={`${name} jobs`} act={togglePause} />
   return (
-    <aside class="value jobs" aria-label="Jobs with the selected name">
-      <header>
-        <h2>
-          <Text of={name} className="mono" />
-        </h2>
-        <ActionForm
-          label={isPaused ? 'Resume' : 'Pause'}
-          about={`${name} jobs`}
-          act={act('PUT', buildPath('queues', name), { isPaused: !isPaused })}
-        >
-          {null}
-        </ActionForm>
-        <button type="button" onClick={close} aria-label="Close">
-          ✕
-        </button>
-      </header>
+    <SidePanel title={name} label="Jobs with the selected name" className="jobs" {...{ tools, close }}>
       <p class={row.isUnserved ? 'bad' : ''}>
         {workers === 0 ? (
           <>
@@ -88,20 +77,11 @@ export function JobNamePanel({
               </button>
             ))}
           </div>
-          {state === 'dead' && (
-            <div class="bulk">
-              {row.dead !== 0 && (
-                <ActionForm label="Retry all" about={`${name} dead letters`} act={act('POST', '/retries', { name })}>
-                  {null}
-                </ActionForm>
-              )}
-              <DiscardAllControls name={name} done={() => setCleanups(cleanups + 1)} />
-            </div>
-          )}
+          {state === 'dead' && <BulkActions row={row} done={() => setCleanups(cleanups + 1)} />}
           <PagedJobList key={`${state} ${cleanups}`} row={row} state={state} />
         </>
       )}
-    </aside>
+    </SidePanel>
   )
 }
 
@@ -109,13 +89,15 @@ export function JobNamePanel({
 function PagedJobList({ row, state }: { readonly row: QueueRow; readonly state: JobState }) {
   // The start cursors of the pages after the first, up to the current page.
   const [cursors, setCursors] = useState<readonly string[]>([])
-  const listOptions = state === 'dead' ? 'order=newest' : 'bounded=true'
-  const query = `state=${state}&limit=${pageSize}&preview=${maxPreviewLength}&${listOptions}`
-  const from = cursors.length === 0 ? '' : `&from=${cursors.at(-1)}`
-  const [page, reload, problem] = usePolling<JobPage | FinishedJobsPage>(
-    `${buildPath('queues', row.key)}?${query}${from}`,
-  )
-  if (problem?.startsWith('ERR_OPTION') === true) {
+  const listOptions = state === 'dead' ? { order: 'newest' } : { bounded: 'true' }
+  const {
+    value: page,
+    error,
+    reload,
+  } = usePolling<JobPage | FinishedJobsPage>(['queues', row.key], {
+    query: { state, limit: pageSize, preview: maxPreviewLength, ...listOptions, from: cursors.at(-1) },
+  })
+  if (error?.code === 'ERR_OPTION') {
     return state === 'dead' ? <NewestDeadLetters row={row} /> : <p>This queue engine cannot list {state} jobs.</p>
   }
   // Hide the link to the next page if all delayed jobs are already shown. That page would be empty, and to fetch it, an
@@ -126,11 +108,7 @@ function PagedJobList({ row, state }: { readonly row: QueueRow; readonly state: 
       : page?.next
   return (
     <>
-      {problem !== undefined && (
-        <p class="bad" role="alert">
-          <Text of={problem} />
-        </p>
-      )}
+      <ErrorText of={error} />
       {page && 'among' in page && (
         <p class="faint">Only the newest {formatCount(page.among)} outcomes across all job names are searched.</p>
       )}
@@ -154,9 +132,11 @@ function PagedJobList({ row, state }: { readonly row: QueueRow; readonly state: 
         </nav>
       )}
       {page === undefined ? (
-        <p class="faint">…</p>
+        !error && <p class="faint">…</p>
       ) : page.jobs.length === 0 && next !== undefined ? (
         <p>No matching jobs in this part of the queue. Click Next to keep looking.</p>
+      ) : page.jobs.length === 0 && cursors.length > 0 ? (
+        <p>There are no jobs on this page. Click Previous to go back.</p>
       ) : (
         <JobList jobs={page.jobs} state={state} reload={reload} />
       )}

@@ -1,7 +1,9 @@
 import { useMemo, useState } from 'preact/hooks'
+import { naturalSortKey } from '../../http/live/key-order.js'
 import type { PeerRow } from '../../http/live/protocol.js'
-import { formatBytes, formatCount, naturalSortKey, formatAge } from '../data/format.js'
+import { formatBytes, formatCount, formatAge } from '../data/format.js'
 import { useFeed, useNow, useSharedState } from '../data/hooks.js'
+import { SearchField } from '../components/form.js'
 import { List, sortRows, type Column, type Sorting } from '../components/list.js'
 import { PeerStateBadge, Text } from '../components/text.js'
 
@@ -29,12 +31,12 @@ export function PeerList() {
         title: 'Peer',
         sortBy: ({ key }) => naturalSortKey(key),
         cell: ({ key }) => (
-          <>
+          <span class="tagged">
             <button type="button" class="plain">
               <Text of={key} />
             </button>
             {key === self?.name && <span class="tag">self</span>}
-          </>
+          </span>
         ),
       },
       {
@@ -69,13 +71,11 @@ export function PeerList() {
   return (
     <>
       <div class="bar">
-        <input
-          type="search"
-          class="search"
+        <SearchField
+          label="Search peers"
           placeholder="Search name, state or metadata"
-          aria-label="Search peers"
           value={text}
-          onInput={({ currentTarget }) => setText(currentTarget.value)}
+          onChange={setText}
         />
         <span class="note">
           {rows.length === mirror.peers.size ? '' : `${rows.length} of `}

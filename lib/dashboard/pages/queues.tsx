@@ -1,7 +1,8 @@
 import { useState } from 'preact/hooks'
+import { naturalSortKey } from '../../http/live/key-order.js'
 import type { QueueRow } from '../../http/live/protocol.js'
 import type { JobSample } from '../data/feed.js'
-import { formatCount, plural, formatList, naturalSortKey, formatAge } from '../data/format.js'
+import { formatCount, plural, formatList, formatAge } from '../data/format.js'
 import { useFeed, useNow } from '../data/hooks.js'
 import { JobSearch, JobDetails } from './job.js'
 import { queuesLink, formatTotal } from '../data/queue-health.js'
@@ -61,25 +62,27 @@ export function QueuesView({ query }: { readonly query: URLSearchParams }) {
         <SplitQueueAlert rows={rows} />
         {queue !== null && <JobSearch />}
         <div class="split">
-          <List
-            label="Jobs in the queue, by name"
-            className="queues"
-            rows={rows}
-            getKey={({ key }) => key}
-            selectedKey={chosen}
-            onSelect={(each) => location.assign(queuesLink({ name: each.key, state: defaultJobState(each) }))}
-            {...{ empty, columns, sorting, onSort: setSorting }}
-          />
+          <div class="overview">
+            <List
+              label="Jobs in the queue, by name"
+              className="queues"
+              rows={rows}
+              getKey={({ key }) => key}
+              selectedKey={chosen}
+              onSelect={(each) => location.assign(queuesLink({ name: each.key, state: defaultJobState(each) }))}
+              {...{ empty, columns, sorting, onSort: setSorting }}
+            />
+            {queue !== null && <ScheduleList />}
+          </div>
           {token === undefined ? (
             row && <JobNamePanel key={row.key} row={row} wanted={state} close={close} />
           ) : (
             <JobDetails key={token} token={token} close={close} />
           )}
         </div>
-        <ScheduleList />
         <p class="hint faint">
-          Updated every second. A dash means that the queue engine doesn't report the value. A plus sign means that the
-          actual count may be higher.
+          A dash means that the queue engine doesn't report the value. A plus sign means that the actual count may be
+          higher.
         </p>
       </Panel>
     </main>

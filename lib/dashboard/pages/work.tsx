@@ -1,15 +1,11 @@
 import { useState } from 'preact/hooks'
 import type { AppRow, WorkerRow } from '../../http/live/protocol.js'
-import { Field, ActionForm, useWriteAccess } from '../components/form.js'
 import { compareNames, formatCount, plural, formatRate, formatList, formatDuration } from '../data/format.js'
-import { useFeed, useSharedState } from '../data/hooks.js'
+import { useFeed } from '../data/hooks.js'
 import { List, type Column } from '../components/list.js'
-import { buildPath, request, parseInput } from '../data/request.js'
-import { ExpandButton, Panel, Text } from '../components/text.js'
+import { ExpandButton, Message, Panel, Text } from '../components/text.js'
 import { EntityPanel } from './entities.js'
-
-/** The prefix of worker apps' service names. */
-const appPrefix = 'apps/'
+import { appPrefix, ServiceActions } from './work-actions.js'
 
 /** A table row, which represents either a service across all its workers, or a single worker. */
 interface ServiceTableRow {
@@ -49,6 +45,7 @@ export function WorkView() {
           selectedKey={chosen}
           onSelect={({ id }) => setChosen(id)}
         />
+        <AppFailures apps={[...mirror.apps.values()]} />
         <ServiceActions key={app} service={app} />
         <p class="hint faint">
           Workers report every few seconds while receiving calls, or less often if there are many workers. A dash means
@@ -178,24 +175,19 @@ function buildColumns(
 function AppState({ peer, apps }: ServiceTableRow) {
   const [first] = apps
   if (!first) return null
-  if (peer !== undefined)
-    return (
-      <>
-        <AppStateLabel {...first} /> <Text of={first.error} className="bad" />
-      </>
-    )
-  const failed = apps.find(({ state }) => state === 'failed')
-  const running = apps.filter(({ state }) => state === 'running').length
+  if (peer !== undefined) return <AppStateLabel {...first} />
   const known = apps.filter((app) => app.peer !== '').length
-  if (failed)
+  const count = (state: string): number => apps.filter((app) => app.state === state).length
+  const [failed, running] = [count('failed'), count('running')]
+  if (failed > 0)
     return (
-      <>
-        <AppStateLabel {...failed} /> <Text of={failed.error} className="bad" />
-      </>
+      <span class="word dead">
+        failed on {failed} of {known}
+      </span>
     )
-  if (!first.isWanted) return <span class="faint">stopped</span>
+  if (!first.isWanted) return <span class="faint">{running > 0 ? 'stopping' : 'stopped'}</span>
   return (
-    <span class={`word ${running === known ? 'alive' : 'suspect'}`}>
+    <span class={`word ${running === known && running > 0 ? 'alive' : 'suspect'}`}>
       running on {running} of {known}
     </span>
   )
@@ -230,30 +222,25 @@ function buildPeerRows({ service, workers, apps }: ServiceTableRow): ServiceTabl
   })
 }
 
-/** Forms for sending a task to a service, and for starting or stopping an app. */
-function ServiceActions({ service }: { readonly service: string }) {
-  const { feed } = useSharedState()
-  const { mayWrite, reason } = useWriteAccess()
-  if (!mayWrite) return <p class="hint faint">{reason}</p>
-  const app = service.startsWith(appPrefix) ? service.slice(appPrefix.length) : ''
-  const appPath = (field: (name: string) => string): string => buildPath('apps', ...field('app').split('/'))
+/** Lists why apps have failed. A table cell has no room for that. */
+function AppFailures({ apps }: { readonly apps: readonly AppRow[] }) {
+  const peersByFailure = new Map<string, string[]>()
+  for (const { app, peer, state, error } of apps) {
+    if (error === '' || state === 'running') continue
+    const failure = JSON.stringify([app, error])
+    peersByFailure.set(failure, [...(peersByFailure.get(failure) ?? []), peer])
+  }
+  if (peersByFailure.size === 0) return null
   return (
-    <div class="acts">
-      <ActionForm
-        label="Send"
-        act={(field) => {
-          return request(feed, 'POST', buildPath('jobs', field('service')), parseInput(field('input')))
-        }}
-      >
-        <Field name="service" label="service" value={service} />
-        <Field name="input" label="input: JSON or text" wide />
-      </ActionForm>
-      <ActionForm label="Start" act={(field) => request(feed, 'PUT', appPath(field), {})}>
-        <Field name="app" label="app: folder/worker" value={app} />
-      </ActionForm>
-      <ActionForm label="Stop" act={(field) => request(feed, 'DELETE', appPath(field))}>
-        <Field name="app" label="app: folder/worker" value={app} />
-      </ActionForm>
-    </div>
+    <ul class="failures" aria-label="App failures" tabIndex={0}>
+      {[...peersByFailure].map(([failure, peers]) => {
+        const [app, error] = JSON.parse(failure) as [string, string]
+        return (
+          <li key={failure}>
+            <Text of={app} className="mono" /> failed on <Text of={formatList(peers)} />: <Message of={error} />
+          </li>
+        )
+      })}
+    </ul>
   )
 }

@@ -33,7 +33,7 @@ t.test('rounds sizes, rates and durations to a few digits', async (t) => {
   const second = 1_000
   t.strictSame(
     [-5, 59, 60, 3_600, 3_660, 90_000].map((s) => plain(formatAge(s * second))),
-    ['0 s', '59 s', '1 min', '1 h', '1 h 1 min', '1 d'],
+    ['0 s', '59 s', '1 min', '1 h', '1 h 1 min', '1 d 1 h'],
   )
 })
 
