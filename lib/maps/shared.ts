@@ -163,6 +163,13 @@ export class SharedRegistry implements PeerObserver {
     return { value, bytes: record.length, version: readTimestamp(record), expiresAt: this.tables.toUnixTime(deadline) }
   }
 
+  /** Returns the peer that wrote a map entry, without decoding the entry. */
+  entryWriter(name: string, key: string): string | undefined {
+    const table = this.#store.known('M', name)
+    const entry = table && this.tables.read(table, key)
+    return table && entry && this.tables.writerOf(table, key, entry)
+  }
+
   /** Returns the total numbers of map entries, counter shares and presence entries. */
   countEntries(): { map: number; counter: number; presence: number } {
     let [map, counter] = [0, 0]

@@ -687,7 +687,7 @@ t.test('HTML in names and values from other peers is shown as plain text in ever
   const letter = { token: evil, input: evil, key: evil, from: evil, enqueuedAt: 0, attempts: 1 }
   const error = { code: evil, message: evil, stack: evil }
   const jobs = [{ ...letter, worker: evil, progress: { [evil]: evil }, error }]
-  const value = { ...found, type: evil, format: 'inspect', by: evil }
+  const value = { ...found, type: evil, format: 'text', by: evil }
   await page.route(/\/queues\//, (route) => route.fulfill({ json: { jobs } }))
   await page.route(/\/live\/value/, (route) => route.fulfill({ json: value }))
   const wrong = complaints(page, `http://127.0.0.1:${a.port}`)

@@ -37,11 +37,12 @@ export function formatLag(ms: number): string {
   return ms < 1 ? `<1${narrowSpace}ms` : formatDuration(ms < 10 ? Math.round(ms) : ms).replace('.0', '')
 }
 
-/** Formats an age, such as `5 s`, `3 min`, `2 h 5 min` or `4 d 3 h`. */
+/** Formats an age, such as `5 s`, `3 min 20 s`, `2 h 5 min` or `4 d 3 h`. */
 export function formatAge(ms: number): string {
   const seconds = Math.max(0, Math.floor(ms / 1_000))
   if (seconds < 60) return `${seconds}${narrowSpace}s`
   const minutes = Math.floor(seconds / 60)
+  if (minutes < 10) return formatInterval(seconds * 1_000)
   if (minutes < 60) return `${minutes}${narrowSpace}min`
   const hours = Math.floor(minutes / 60)
   if (hours < 24)

@@ -37,10 +37,10 @@ function significantDigits(literal: string): string {
     .replaceAll(/^0+|0+$/g, '')
 }
 
-/** Parses a TTL in seconds, or with units, such as `1 h 30 min`. Returns milliseconds, or undefined if it is empty. */
+/** Parses a TTL in seconds, or with units, such as `1 h 30 min`. Returns milliseconds, or undefined for none. */
 export function parseTtl(input: string): number | undefined {
   const text = input.trim()
-  if (text === '') return undefined
+  if (text === '' || text === 'none') return undefined
   const withUnits = /^[\d.]+$/.test(text) ? `${text} s` : text
   let [ms, length] = [0, 0]
   for (const [part, amount, unit] of withUnits.matchAll(ttlPartPattern)) {
@@ -48,8 +48,6 @@ export function parseTtl(input: string): number | undefined {
     length += part.length
   }
   if (length === withUnits.length && ms >= 1 && ms <= maxTtlMs) return Math.round(ms)
-  const rule = 'a positive duration such as 90, 1.5 s, 5 min, 2 h or 7 d'
-  throw new Error(
-    `The TTL must be ${rule}, got ${JSON.stringify(text)}. Leave it empty if the key should never expire.`,
-  )
+  const rule = 'a positive duration of at most 100 years, such as 90, 1.5 s, 5 min, 2 h or 7 d'
+  throw new Error(`The TTL must be ${rule}, got ${JSON.stringify(text)}. If the key should never expire, enter none.`)
 }

@@ -39,6 +39,11 @@ export async function setKey(feed: Feed, name: KeyName, value: string, ttl: stri
   return `Set ${JSON.stringify(name.key)} ${describePlace(name.peer)} to ${describeJSON(body)}, with ${expiry}.`
 }
 
+/** Sets a key to the value that the user typed, and to the given expiration time. */
+export function replaceValue(feed: Feed, name: KeyName, value: string, expiresAt: number | null): Promise<void> {
+  return write(feed, 'PUT', name, { body: toJSONText(value), query: { expiresAt: expiresAt ?? undefined } })
+}
+
 export function deleteKey(feed: Feed, name: KeyName): Promise<void> {
   return write(feed, 'DELETE', name, {})
 }

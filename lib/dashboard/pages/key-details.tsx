@@ -5,8 +5,9 @@ import { Action, Field, useWriteAccess } from '../components/form.js'
 import { ErrorText, SidePanel, Text } from '../components/text.js'
 import { escapeInvisibleJSON, escapeInvisibleLines, formatBytes, formatCount, formatInterval } from '../data/format.js'
 import { useNow, useSharedState } from '../data/hooks.js'
-import { deleteKey, explainReadOnly, type KeyName, setKey } from '../data/key-writes.js'
+import { deleteKey, explainReadOnly, type KeyName, replaceValue, setKey } from '../data/key-writes.js'
 import { usePolling } from '../data/polling.js'
+import { request } from '../data/request.js'
 
 /** Shows a key with its full value. `row` is its row in the search result, if it still has one. */
 export function KeyDetails(props: {
@@ -60,7 +61,9 @@ function Value({ owner, view }: { readonly owner: string; readonly view: ValueVi
     ...(isSharedOwner(owner) ? [owner] : [`set by ${owner}`, `version ${formatCount(version)}`]),
     ...(by === undefined ? [] : [`set by ${by}`]),
     ...(bytes === 0 ? [] : [formatBytes(bytes)]),
-    ...(expiresAt === null ? [] : [`expires in ${formatRemaining(expiresAt - now)}`]),
+    ...(expiresAt === null
+      ? []
+      : [`expires in ${formatInterval(Math.max(1, Math.ceil((expiresAt - now) / 1_000)) * 1_000)}`]),
   ]
   // Show a string's line breaks instead of their escape sequences.
   const shown = type === 'string' && format === 'json' ? `"${JSON.parse(text) as string}"` : text
@@ -87,11 +90,19 @@ function EditForm({
   readonly close: () => void
 }) {
   const { feed } = useSharedState()
-  const [ttl] = useState(view.expiresAt === null ? '' : formatRemaining(view.expiresAt - feed.now()))
   const isJSON = view.format === 'json'
+  const [hasWarned, setWarned] = useState(false)
   const save = async (field: (name: string) => string): Promise<void> => {
-    if (field('value') === '') throw new Error('Enter a value. An empty string is written "".')
-    await setKey(feed, name, field('value'), field('ttl'))
+    const [value, ttl] = [field('value'), field('ttl').trim()]
+    if (value === '') throw new Error('Enter a value. An empty string is written "".')
+    const query = { peer: name.peer, key: name.key }
+    const current = await request<ValueView>(feed, 'GET', ['live', 'value'], { query })
+    // Only ask once, because a key that changes constantly could otherwise never be edited.
+    if (current.text !== view.text && !hasWarned) {
+      setWarned(true)
+      throw new Error('The value has changed since you clicked Edit. Check it above. To replace it, click Save again.')
+    }
+    await (ttl === '' ? replaceValue(feed, name, value, current.expiresAt) : setKey(feed, name, value, ttl))
     close()
   }
   return (
@@ -111,17 +122,10 @@ function EditForm({
         autocapitalize="off"
         defaultValue={isJSON ? escapeInvisibleJSON(view.text) : ''}
       />
-      <label>
-        TTL <Field name="ttl" label="none" value={ttl} />
-      </label>
+      <Field name="ttl" label="new TTL (optional)" />
       <button type="button" onClick={close}>
         Cancel
       </button>
     </Action>
   )
-}
-
-/** Formats the remaining time of a TTL, rounded up to seconds. */
-function formatRemaining(ms: number): string {
-  return formatInterval(Math.max(1, Math.ceil(ms / 1_000)) * 1_000)
 }

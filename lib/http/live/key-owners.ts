@@ -68,7 +68,7 @@ export class KeyOwners {
   /** Returns the peer that wrote a map entry, or undefined for any other kind of key. */
   getWriter(owner: string, key: string): string | undefined {
     const [kind, name] = parseOwner(owner)
-    return kind === 'map' && this.#shared?.hasMap(name) ? this.#shared.map(name).entry(key)?.by : undefined
+    return kind === 'map' ? this.#shared?.entryWriter(name, key) : undefined
   }
 
   /** Subscribes to changes in shared maps, presence lists and counters. Returns a function that unsubscribes. */

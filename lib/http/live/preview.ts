@@ -1,82 +1,132 @@
+/** Formats values as JSON-like text. Types that JSON lacks don't look like any JSON value. */
+
+/** Maximum nesting depth of a preview. The limit also guards against circular references. */
+const maxPreviewDepth = 6
+
 /**
- * Formats a value as a short, JSON-like string, with `…` marking omitted parts. Types that JSON lacks don't look like
- * any JSON value. The cost depends on `maxLength` rather than on the size of the value.
+ * Formats a value on one line, with `…` marking omitted parts. The cost depends on `maxLength` rather than on the size
+ * of the value.
  */
 export function preview(value: unknown, maxLength: number): string {
-  const output = new BoundedString(maxLength)
-  writeValue(output, value, 0)
-  return output.isTruncated ? `${output.text.slice(0, maxLength - 1)}…` : output.text
+  return new ValueWriter(maxLength, false).format(value).text
 }
 
-/** Maximum nesting depth. The limit also guards against circular references. */
-const maxDepth = 6
+/**
+ * Like {@link preview}, but indents the text, and includes binary data, error details and all levels of nesting. If
+ * `format` is `json`, parsing the text gives the same value.
+ */
+export function formatInFull(value: unknown, maxLength: number): FormattedValue {
+  return new ValueWriter(maxLength, true).format(value)
+}
 
-type Primitive = number | boolean | null | undefined
+interface FormattedValue {
+  readonly text: string
+  readonly format: 'json' | 'text' | 'truncated'
+}
 
-/** A string builder that discards everything beyond its maximum length. */
-class BoundedString {
-  text = ''
-  isTruncated = false
+/** Writes one value, and discards everything beyond the maximum length. */
+class ValueWriter {
   readonly #maxLength: number
+  readonly #isFull: boolean
+  #text = ''
+  #isJSON = true
 
-  constructor(maxLength: number) {
+  constructor(maxLength: number, isFull: boolean) {
     this.#maxLength = maxLength
+    this.#isFull = isFull
   }
 
-  get isFull(): boolean {
-    return this.text.length >= this.#maxLength
+  format(value: unknown): FormattedValue {
+    this.#write(value, 0)
+    if (this.#room < 0) return { text: `${this.#text.slice(0, this.#maxLength - 1)}…`, format: 'truncated' }
+    return { text: this.#text, format: this.#isJSON ? 'json' : 'text' }
   }
 
-  append(text: string): void {
-    const remaining = this.#maxLength - this.text.length
-    this.text += text.slice(0, remaining)
-    if (text.length > remaining) this.isTruncated = true
+  /** How many more characters fit. It is negative once the text is too long. */
+  get #room(): number {
+    return this.#maxLength - this.#text.length
   }
 
-  /** Appends a string as a JSON string literal. */
-  appendQuoted(text: string): void {
-    const remaining = this.#maxLength - this.text.length
-    this.append(JSON.stringify(text.slice(0, remaining + 1)))
+  #write(value: unknown, depth: number): void {
+    if (this.#room < 0) return
+    if (typeof value === 'string') this.#text += JSON.stringify(value.slice(0, this.#room))
+    else if (value === null || typeof value === 'boolean') this.#text += String(value)
+    else if (Object.is(value, -0)) this.#text += '-0'
+    else if (Number.isFinite(value)) this.#text += String(value as number)
+    else if (typeof value !== 'object') this.#writeOther(formatPrimitive(value))
+    else if (depth > maxPreviewDepth && !this.#isFull) this.#writeOther('…')
+    else this.#writeObject(value, depth)
+  }
+
+  #writeObject(value: object, depth: number): void {
+    if (Array.isArray(value)) return this.#writeItems('', value, depth)
+    if (value instanceof Set) return this.#writeItems('Set', value, depth)
+    if (value instanceof Map) return this.#writePairs('Map', value, depth)
+    if (value instanceof Date) return this.#writeOther(value.toJSON() ?? 'Invalid Date')
+    if (value instanceof RegExp) return this.#writeOther(String(value))
+    if (value instanceof Error) return this.#writeError(value, depth)
+    if (value instanceof ArrayBuffer || ArrayBuffer.isView(value)) return this.#writeBinary(value, depth)
+    this.#writePairs('', lazyEntries(value, Object.keys(value)), depth)
+  }
+
+  /** Omits the stack, which for a decoded error is that of the decoder. */
+  #writeError(error: Error, depth: number): void {
+    this.#writeOther(`${error.name}: ${error.message}`)
+    const fields = Object.getOwnPropertyNames(error).filter((name) => !['name', 'message', 'stack'].includes(name))
+    if (this.#isFull && fields.length > 0) this.#writePairs(' ', lazyEntries(error, fields), depth)
+  }
+
+  #writeBinary(value: ArrayBuffer | ArrayBufferView, depth: number): void {
+    if (!this.#isFull) return this.#writeOther(`<${value.byteLength} bytes>`)
+    const { name } = value.constructor
+    if (Symbol.iterator in value && !(value instanceof Uint8Array)) {
+      return this.#writeItems(name, value as Iterable<unknown>, depth)
+    }
+    const bytes = ArrayBuffer.isView(value)
+      ? Buffer.from(value.buffer, value.byteOffset, value.byteLength)
+      : Buffer.from(value)
+    this.#writeOther(`<${name} of ${bytes.length} bytes, in hex: ${bytes.toString('hex', 0, this.#room)}>`)
+  }
+
+  #writeItems(type: string, items: Iterable<unknown>, depth: number): void {
+    this.#writeList(type, '[]', items, depth, (item) => this.#write(item, depth + 1))
+  }
+
+  #writePairs(type: string, pairs: Iterable<readonly [unknown, unknown]>, depth: number): void {
+    this.#writeList(type, '{}', pairs, depth, ([name, item]) => {
+      this.#write(name, depth + 1)
+      this.#text += this.#isFull ? ': ' : ':'
+      this.#write(item, depth + 1)
+    })
+  }
+
+  #writeList<T>(type: string, brackets: string, items: Iterable<T>, depth: number, each: (item: T) => void): void {
+    const [lineBreak, indent] = this.#isFull ? [`\n${'  '.repeat(depth)}`, '  '] : ['', '']
+    if (type !== '') this.#writeOther(type)
+    this.#text += brackets.charAt(0)
+    let separator = ''
+    for (const item of items) {
+      if (this.#room < 0) return
+      this.#text += separator + lineBreak + indent
+      separator = ','
+      each(item)
+    }
+    this.#text += (separator === '' ? '' : lineBreak) + brackets.charAt(1)
+  }
+
+  /** Writes text that isn't JSON. */
+  #writeOther(text: string): void {
+    this.#isJSON = false
+    this.#text += text.slice(0, this.#room + 1)
   }
 }
 
-function writeValue(output: BoundedString, value: unknown, depth: number): void {
-  if (output.isFull) return output.append('…')
-  if (typeof value === 'string') return output.appendQuoted(value)
+function formatPrimitive(value: unknown): string {
   // A symbol is the placeholder for a value that couldn't be decoded.
-  if (typeof value === 'symbol') return output.append('<unreadable>')
-  if (typeof value === 'bigint') return output.append(`${value}n`)
-  if (typeof value !== 'object' || value === null) return output.append(`${value as Primitive}`)
-  if (depth > maxDepth) return output.append('…')
-  if (ArrayBuffer.isView(value) || value instanceof ArrayBuffer) return output.append(`<${value.byteLength} bytes>`)
-  if (value instanceof Date) return output.append(Number.isNaN(value.getTime()) ? 'Invalid Date' : value.toISOString())
-  if (value instanceof RegExp) return output.append(String(value))
-  if (value instanceof Error) return output.append(`${value.name}: ${value.message}`)
-  if (value instanceof Set || value instanceof Map) output.append(value instanceof Set ? 'Set' : 'Map')
-  if (Array.isArray(value) || value instanceof Set) {
-    return writeList(output, '[]', value, (item) => writeValue(output, item, depth + 1))
-  }
-  const pairs = value instanceof Map ? value : lazyEntries(value as Record<string, unknown>)
-  writeList(output, '{}', pairs, ([name, item]) => {
-    if (typeof name === 'string') output.appendQuoted(name)
-    else writeValue(output, name, depth + 1)
-    output.append(':')
-    writeValue(output, item, depth + 1)
-  })
+  if (typeof value === 'symbol') return '<unreadable>'
+  return typeof value === 'bigint' ? `${value}n` : String(value)
 }
 
-function writeList<T>(output: BoundedString, brackets: string, items: Iterable<T>, each: (item: T) => void): void {
-  output.append(brackets[0] ?? '')
-  let isFirst = true
-  for (const item of items) {
-    if (output.isFull) return output.append('…')
-    if (!isFirst) output.append(',')
-    isFirst = false
-    each(item)
-  }
-  output.append(brackets[1] ?? '')
-}
-
-function* lazyEntries(value: Readonly<Record<string, unknown>>): Generator<[string, unknown]> {
-  for (const name of Object.keys(value)) yield [name, value[name]]
+function* lazyEntries(value: object, names: readonly string[]): Generator<[string, unknown]> {
+  for (const name of names) yield [name, Reflect.get(value, name)]
 }

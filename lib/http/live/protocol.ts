@@ -443,10 +443,10 @@ export interface ValueView extends Pick<KeyRow, 'bytes' | 'version' | 'expiresAt
   /** The value's type, such as `string`, `array` or `Buffer`. */
   readonly type: string
   readonly text: string
-  /** Whether `text` is the exact value as JSON, the output of `util.inspect`, or only the start of either. */
-  readonly format: 'json' | 'inspect' | 'truncated'
+  /** Whether `text` is the exact value as JSON, JSON-like text with other types, or only the start of either. */
+  readonly format: 'json' | 'text' | 'truncated'
   /** The peer that wrote a map entry. */
-  readonly by?: string
+  readonly by?: string | undefined
 }
 
 /** Maximum number of rows in a search result. */

@@ -24,7 +24,7 @@ t.test('rounds sizes, rates and durations to a few digits', async (t) => {
   t.strictSame([0, 0.25, 1.25, 12.4, 12_345].map(formatRate), ['0', '0.25', '1.3', '12', '12,345'])
   t.strictSame(
     [0.05, 9.94, 15, 1_500, 200_000].map((ms) => plain(formatDuration(ms))),
-    ['0.1 ms', '9.9 ms', '15 ms', '1.5 s', '3 min'],
+    ['0.1 ms', '9.9 ms', '15 ms', '1.5 s', '3 min 20 s'],
   )
   t.strictSame(
     [0, 1, 2.4, 15].map((ms) => plain(formatLag(ms))),

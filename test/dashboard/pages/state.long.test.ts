@@ -80,12 +80,31 @@ t.test('Edit keeps the parts of a value and the TTL that the user leaves alone',
   await button(page, 'Save').click()
   await shows(page, '.value pre', '"level": 2')
   t.strictSame(map.get('mode'), { ...value, level: 2 })
-  t.ok(Math.abs((map.entry('mode')?.expiresAt ?? 0) - expiresAt) < 60_000)
+  t.ok(Math.abs((map.entry('mode')?.expiresAt ?? 0) - expiresAt) < 50)
   await button(page, 'bytes').click()
   await button(page, 'Edit').click()
   await shows(page, '.value', "JSON can't hold this value.")
   t.match(await submit(page, 'Save', {}), 'Enter a value.')
   t.strictSame(a.get('bytes'), Buffer.from('hi'))
+})
+
+t.test('Save asks before it replaces a concurrent write, and never revives a key', async (t) => {
+  const a = await served(t)
+  const map = a.map('m')
+  map.set('k', 1)
+  const page = await openView(t, a, 'state')
+  await button(page, 'k').click()
+  await button(page, 'Edit').click()
+  map.set('k', 2, Date.now() + 3_600_000)
+  t.match(await submit(page, 'Save', { value: '3', ttl: 'none' }), 'The value has changed since you clicked Edit.')
+  t.equal(map.get('k'), 2)
+  await button(page, 'Save').click()
+  await shows(page, '.value pre', '3')
+  t.equal(map.entry('k')?.expiresAt, undefined)
+  await button(page, 'Edit').click()
+  map.delete('k')
+  t.match(await submit(page, 'Save', { value: '4' }), 'has no key "k"')
+  t.equal(map.has('k'), false)
 })
 
 t.test('values show their types, whatever their keys are', async (t) => {
@@ -94,8 +113,8 @@ t.test('values show their types, whatever their keys are', async (t) => {
     ['.', '12345', 'string', '"12345"', '"12345"'],
     ['..', 12345, 'number', '12345', '12345'],
     ['nan', NaN, 'number', 'NaN', 'NaN'],
-    ['buffer', Buffer.from('hi'), 'Buffer', '<Buffer 68 69>', '<2 bytes>'],
-    ['nested', [5n, new Set()], 'array', '[ 5n, Set(0) {} ]', '[5n,Set[]]'],
+    ['buffer', Buffer.from('hi'), 'Buffer', '<Buffer of 2 bytes, in hex: 6869>', '<2 bytes>'],
+    ['nested', [5n, new Set()], 'array', '[\n  5n,\n  Set[]\n]', '[5n,Set[]]'],
   ] as const
   for (const [key, value] of cases) a.map('m').set(key, value)
   const page = await openView(t, a, 'state')

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { preview } from '../../../lib/http/live/preview.js'
+import { formatInFull, preview } from '../../../lib/http/live/preview.js'
 
 t.test('a preview looks like JSON, with short forms for other types', async (t) => {
   const cases: readonly (readonly [value: unknown, text: string])[] = [
@@ -37,4 +37,29 @@ t.test('a preview of a circular value is truncated', async (t) => {
   const self: Record<string, unknown> = {}
   self['self'] = self
   t.match(preview(self, 1_000), /^\{"self":\{.*…\}+$/)
+})
+
+t.test('a full value is JSON if JSON can hold it', async (t) => {
+  const deep = Array.from({ length: 20 }).reduce<unknown>((inner) => [inner], {})
+  for (const value of ['12345', 1e21, null, [], { a: [1, { '': false }], constructor: '\ud800\n' }, deep]) {
+    t.strictSame(formatInFull(value, 10_000), { text: JSON.stringify(value, undefined, 2), format: 'json' })
+  }
+  t.strictSame(formatInFull('abc', 5), { text: '"abc"', format: 'json' })
+  t.strictSame(formatInFull('abcd', 5), { text: '"abc…', format: 'truncated' })
+})
+
+t.test('a full value shows all of the types that JSON lacks, but no stack trace', async (t) => {
+  const cases: readonly (readonly [value: unknown, text: string])[] = [
+    [NaN, 'NaN'],
+    [{ a: undefined }, '{ "a": undefined }'],
+    [[new Date(0), 1n], '[ 1970-01-01T00:00:00.000Z, 1n ]'],
+    [Buffer.alloc(64, 1), `<Buffer of 64 bytes, in hex: ${'01'.repeat(64)}>`],
+    [Float64Array.of(0.5), 'Float64Array[ 0.5 ]'],
+    [new Map([[1, 2]]), 'Map{ 1: 2 }'],
+    [new Error('no', { cause: new RangeError('far') }), 'Error: no { "cause": RangeError: far }'],
+  ]
+  for (const [value, text] of cases) {
+    const found = formatInFull(value, 1_000)
+    t.strictSame([found.text.replaceAll(/\n */g, ' '), found.format], [text, 'text'])
+  }
 })
