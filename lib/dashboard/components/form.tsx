@@ -4,6 +4,10 @@ import { escapeInvisibleLines } from '../data/format.js'
 import { useFeed } from '../data/hooks.js'
 import { useChangeWatch, useHold } from './settle.js'
 
+/** How long a button stays inactive. This outlasts a double click, and the time it takes to notice a change. */
+const settleMs = 750
+/** How long the notice about an ignored click is shown. */
+const noticeMs = 2_500
 /** Maximum length of a form's result, in characters. */
 const maxOutputLength = 2_000
 
@@ -46,15 +50,17 @@ function ActionForm({ label, about, act, children }: ActionProps) {
   const { connection } = useFeed('status')
   const [result, setResult] = useState<{ readonly text: string | void; readonly isError?: true }>()
   const [isBusy, setBusy] = useState(false)
-  const hold = useHold()
+  const hold = useHold(settleMs)
+  const notice = useHold(noticeMs)
   const button = useRef<HTMLButtonElement>(null)
   const name = about === undefined ? label : `${label} ${about}`
   useChangeWatch(button, name, hold.start)
   const isInactive = isBusy || hold.isActive
   const submit = async (event: SubmitEvent): Promise<void> => {
     event.preventDefault()
-    if (isInactive) return
+    if (isInactive) return isBusy ? undefined : notice.start()
     hold.start()
+    notice.release()
     setBusy(true)
     try {
       if (connection.status !== 'live') throw new Error('Nothing was sent, because the page is out of date.')
@@ -85,6 +91,11 @@ function ActionForm({ label, about, act, children }: ActionProps) {
       >
         {label}
       </button>
+      {notice.isActive && (
+        <span class="notice" role="alert">
+          Click ignored, because this had just changed.
+        </span>
+      )}
       {text !== '' && !isBusy && (
         <output class={isError && 'bad'}>
           {escapeInvisibleLines(text.slice(0, maxOutputLength))}

@@ -1,5 +1,5 @@
 import { useState } from 'preact/hooks'
-import type { JobRow, JobStatusRow } from '../../http/live/protocol.js'
+import type { JobStatusRow } from '../../http/live/protocol.js'
 import { Action } from './form.js'
 import { plural, formatAge, escapeInvisibleLines } from '../data/format.js'
 import { useNow, useSharedState } from '../data/hooks.js'
@@ -15,45 +15,33 @@ export type JobState = (typeof jobStates)[number]
 /** Maximum length of a job's input, result, progress or error in a list, in characters. */
 export const maxPreviewLength = 1_000
 
-/** Lists jobs in one state, with action buttons. Calls `reload` after a successful action. */
-export function JobList({
-  jobs,
-  state,
-  reload,
-}: {
-  readonly jobs: readonly (JobRow | JobStatusRow)[]
-  readonly state: JobState
-  readonly reload: () => void
-}) {
-  if (jobs.length === 0) return <p>{state === 'dead' ? 'No dead letters.' : `No ${state} jobs.`}</p>
-  return (
-    <ul class="letters" aria-label={state === 'dead' ? 'Dead letters' : `${state} jobs`}>
-      {jobs.map((job, at) => (
-        // A finished job has its own `state` (`done` or `failed`), which overrides the state of the list.
-        <JobItem key={job.token} job={{ state, ...job } as JobStatusRow} isOpen={at === 0} reload={reload} />
-      ))}
-    </ul>
-  )
-}
-
 interface JobProps {
   readonly job: JobStatusRow
   /** Whether the job's stack trace is initially expanded. */
   readonly isOpen: boolean
 }
 
-/** A job, with the action buttons that apply to its state. */
-export function JobItem({ job, isOpen, reload }: JobProps & { readonly reload: () => void }) {
+/** A job, with the action buttons that apply to its state. Calls `done` after a successful action. */
+export function JobItem({ job, isOpen, done }: JobProps & { readonly done: () => void }) {
   const { feed } = useSharedState()
   const { token, state } = job
-  const send = (method: string, route: string) => () => request(feed, method, [route, token]).then(reload)
+  const retry = (): Promise<void> => request(feed, 'POST', ['retries', token]).then(done)
+  const remove = async (): Promise<void> => {
+    // One route both cancels and discards, so Discard would otherwise cancel a job that someone else has retried.
+    const current = await request<JobStatusRow>(feed, 'GET', ['jobs', token, 'status'], { query: { preview: 1 } })
+    if (current.state !== 'unknown' && (current.state === 'dead') !== (state === 'dead')) {
+      throw new Error(`Nothing was changed, because this job is now ${current.state}.`)
+    }
+    await request(feed, 'DELETE', ['jobs', token])
+    done()
+  }
   return (
     <li>
       <JobSummary job={job} isOpen={isOpen} />
       <div class="buttons">
-        {state === 'dead' && <Action label="Retry" about={token} act={send('POST', 'retries')} />}
+        {state === 'dead' && <Action label="Retry" about={token} act={retry} />}
         {state !== 'done' && state !== 'failed' && (
-          <Action label={state === 'dead' ? 'Discard' : 'Cancel'} about={token} act={send('DELETE', 'jobs')} />
+          <Action label={state === 'dead' ? 'Discard' : 'Cancel'} about={token} act={remove} />
         )}
       </div>
     </li>

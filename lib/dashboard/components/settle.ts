@@ -2,8 +2,6 @@
 import { options, type RefObject } from 'preact'
 import { useCallback, useLayoutEffect, useRef, useState } from 'preact/hooks'
 
-/** How long a button stays inactive. This outlasts a double click, and the time it takes to notice a change. */
-const settleMs = 750
 /** The distance that a button can move without being treated as having moved. */
 const tolerancePx = 4
 
@@ -20,7 +18,7 @@ options.debounceRendering = (render) =>
     }
   })
 
-/** A flag that clears itself after `settleMs`. */
+/** A flag that clears itself after a delay. */
 export interface Hold {
   readonly isActive: boolean
   /** Sets the flag, and restarts its timer. */
@@ -28,15 +26,15 @@ export interface Hold {
   readonly release: () => void
 }
 
-export function useHold(): Hold {
+export function useHold(delayMs: number): Hold {
   const [isActive, setActive] = useState(false)
   const timer = useRef<ReturnType<typeof setTimeout> | undefined>(undefined)
   const release = useCallback(() => setActive(false), [])
   const start = useCallback(() => {
     setActive(true)
     clearTimeout(timer.current)
-    timer.current = setTimeout(release, settleMs)
-  }, [release])
+    timer.current = setTimeout(release, delayMs)
+  }, [release, delayMs])
   return { isActive, start, release }
 }
 

@@ -24,7 +24,7 @@ interface PollingOptions<T> extends Pick<RequestOptions, 'query'> {
   readonly version?: unknown
 }
 
-/** Polls a route, one GET request at a time. Polling also pauses if the peer responds with `ERR_OPTION`. */
+/** Polls a route, one GET request at a time. Polling also pauses if the request is unsupported. */
 export function usePolling<T>(path: Path, options: PollingOptions<T> = {}): Polled<T> {
   const feed = useFeed('status')
   const { query = {}, version } = options
@@ -55,7 +55,7 @@ export function usePolling<T>(path: Path, options: PollingOptions<T> = {}): Poll
       } catch (thrown) {
         const error = thrown as RequestError
         if (!signal.aborted) fail(error, error.status < 400 || error.status >= 500)
-        return error.code !== 'ERR_OPTION'
+        return !error.isUnsupported
       } finally {
         clearInterval(timer)
       }

@@ -24,6 +24,14 @@ export class RequestError extends Error {
     this.status = status
     this.code = code
   }
+
+  /**
+   * Whether repeating the request is pointless, for example because the queue engine lacks the operation. A peer without
+   * a queue uses the same code, but a load balancer may send the next request to another one.
+   */
+  get isUnsupported(): boolean {
+    return this.code === 'ERR_OPTION' && !this.message.includes(' has no queue')
+  }
 }
 
 /**

@@ -94,7 +94,7 @@ function JobStatusPanel({ token }: { readonly token: string }) {
         <p>This job is either waiting or doesn't exist. RabbitMQ can't look up waiting jobs.</p>
       ) : (
         <ul class="letters">
-          <JobItem key={state} job={job} isOpen reload={reload} />
+          <JobItem key={state} job={job} isOpen done={reload} />
         </ul>
       )}
     </>

@@ -6,7 +6,8 @@ import { Action, useWriteAccess } from '../components/form.js'
 import { formatCount, plural } from '../data/format.js'
 import { useSharedState } from '../data/hooks.js'
 import { usePolling } from '../data/polling.js'
-import { JobList, jobStates, maxPreviewLength, type JobState } from '../components/job-item.js'
+import { jobStates, maxPreviewLength, type JobState } from '../components/job-item.js'
+import { JobList } from '../components/job-list.js'
 import { countedStates, queuesLink, formatTotal } from '../data/queue-health.js'
 import { request } from '../data/request.js'
 import { ErrorText, SidePanel, Text } from '../components/text.js'
@@ -97,7 +98,7 @@ function PagedJobList({ row, state }: { readonly row: QueueRow; readonly state: 
   } = usePolling<JobPage | FinishedJobsPage>(['queues', row.key], {
     query: { state, limit: pageSize, preview: maxPreviewLength, ...listOptions, from: cursors.at(-1) },
   })
-  if (error?.code === 'ERR_OPTION') {
+  if (error?.isUnsupported) {
     return state === 'dead' ? <NewestDeadLetters row={row} /> : <p>This queue engine cannot list {state} jobs.</p>
   }
   // Hide the link to the next page if all delayed jobs are already shown. That page would be empty, and to fetch it, an

@@ -139,10 +139,12 @@ function buildColumns(history: ReadonlyMap<string, readonly JobSample[]>, now: n
       title: 'Job',
       sortBy: ({ key }) => naturalSortKey(key),
       cell: ({ key, isPaused }) => (
-        <button type="button" class="plain">
-          <Text of={key} className="mono" />
+        <span class="tagged">
+          <button type="button" class="plain">
+            <Text of={key} className="mono" />
+          </button>
           {isPaused && <span class="tag">paused</span>}
-        </button>
+        </span>
       ),
     },
     countColumn('waiting', 'Waiting'),

@@ -52,7 +52,7 @@ class ValueWriter {
     if (typeof value === 'string') this.#text += JSON.stringify(value.slice(0, this.#room))
     else if (value === null || typeof value === 'boolean') this.#text += String(value)
     else if (Object.is(value, -0)) this.#text += '-0'
-    else if (Number.isFinite(value)) this.#text += String(value as number)
+    else if (typeof value === 'number' && Number.isFinite(value)) this.#text += String(value)
     else if (typeof value !== 'object') this.#writeOther(formatPrimitive(value))
     else if (depth > maxPreviewDepth && !this.#isFull) this.#writeOther('…')
     else this.#writeObject(value, depth)

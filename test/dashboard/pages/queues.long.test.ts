@@ -180,3 +180,24 @@ t.test('a write is rejected if the proxy changes its key', skipIfMissing('nginx'
     [undefined, undefined],
   )
 })
+
+t.test(
+  'a list of jobs recovers if a load balancer reaches a peer without a queue',
+  skipIfMissing('nginx'),
+  async (t) => {
+    const [a, b] = await twoPeers(t)
+    await failingMail(t, a, await openFolder(t)).work.enqueue('mail', 'later', { delay: 3_600_000 })
+    // Keep the feed on the peer that has the queue.
+    const feed = `location = /cluster/live { proxy_pass http://127.0.0.1:${a.port}/live; `
+    const pinFeed = (config: string): string =>
+      config.replace(
+        /location \/cluster\/ \{\s+proxy_pass .*?;(.*?\})/s,
+        (all, rest: string) => `${feed}${rest} ${all}`,
+      )
+    const page = await openBehindNginx(t, [a, b], 'queues?name=mail&state=delayed', pinFeed)
+    // Alternating between two pollers could send every request for the list to the same peer.
+    await page.route(/\/schedules$/, (route) => route.fulfill({ json: [] }))
+    await shows(page, '.jobs', `${b.name} has no queue`)
+    await t.resolves(shows(page, '.letters li', '"later"'))
+  },
+)
