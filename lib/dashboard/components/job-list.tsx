@@ -11,18 +11,19 @@ type Jobs = readonly (JobRow | JobStatusRow)[]
  * the pointer is over it. A touch screen has no hovering, so it keeps them from the first touch until the user asks.
  */
 export function JobList(props: { readonly jobs: Jobs; readonly state: JobState; readonly reload: () => void }) {
-  const { jobs, state, reload } = props
+  const { state, reload } = props
   const [held, setHeld] = useState<Jobs>([])
-  /** The response from before the user's last action, which is no reason to offer an update. */
-  const [outdated, setOutdated] = useState<Jobs>()
+  // Until the next response arrives, the current one still contains the jobs that the user has removed.
+  const [edited, setEdited] = useState<{ readonly response: Jobs; readonly rest: Jobs }>()
+  const jobs = edited?.response === props.jobs ? edited.rest : props.jobs
   const latest = new Map(jobs.map((job) => [job.token, job]))
   const shown = held.length === 0 ? jobs : held.map((job) => latest.get(job.token) ?? job)
   if (shown.length === 0) return <p>{state === 'dead' ? 'No dead letters.' : `No ${state} jobs.`}</p>
-  const isBehind =
-    jobs !== outdated && (shown.length !== jobs.length || shown.some(({ token }, at) => token !== jobs[at]?.token))
+  const isBehind = shown.length !== jobs.length || shown.some(({ token }, at) => token !== jobs[at]?.token)
   const remove = (token: string): void => {
-    setHeld((rows) => rows.filter((job) => job.token !== token))
-    setOutdated(jobs)
+    const without = (rows: Jobs): Jobs => rows.filter((job) => job.token !== token)
+    setHeld(without)
+    setEdited({ response: props.jobs, rest: without(jobs) })
     reload()
   }
   return (
