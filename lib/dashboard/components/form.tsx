@@ -93,7 +93,7 @@ function ActionForm({ label, about, act, children }: ActionProps) {
       </button>
       {notice.isActive && (
         <span class="notice" role="alert">
-          Click ignored, because this had just changed.
+          Click ignored, because the page had just changed. Check it, and click again.
         </span>
       )}
       {text !== '' && !isBusy && (

@@ -29,6 +29,9 @@ export function JobItem({ job, isOpen, done }: JobProps & { readonly done: () =>
   const remove = async (): Promise<void> => {
     // One route both cancels and discards, so Discard would otherwise cancel a job that someone else has retried.
     const current = await request<JobStatusRow>(feed, 'GET', ['jobs', token, 'status'], { query: { preview: 1 } })
+    if (current.state === 'done' || current.state === 'failed') {
+      throw new Error('Nothing was changed, because this job has already finished or been removed.')
+    }
     if (current.state !== 'unknown' && (current.state === 'dead') !== (state === 'dead')) {
       throw new Error(`Nothing was changed, because this job is now ${current.state}.`)
     }

@@ -91,16 +91,16 @@ function EditForm({
 }) {
   const { feed } = useSharedState()
   const isJSON = view.format === 'json'
-  const [hasWarned, setWarned] = useState(false)
+  /** The value that the user knows Save will replace. */
+  const [expected, setExpected] = useState(view.text)
   const save = async (field: (name: string) => string): Promise<void> => {
     const [value, ttl] = [field('value'), field('ttl').trim()]
     if (value === '') throw new Error('Enter a value. An empty string is written "".')
     const query = { peer: name.peer, key: name.key }
     const current = await request<ValueView>(feed, 'GET', ['live', 'value'], { query })
-    // Only ask once, because a key that changes constantly could otherwise never be edited.
-    if (current.text !== view.text && !hasWarned) {
-      setWarned(true)
-      throw new Error('The value has changed since you clicked Edit. Check it above. To replace it, click Save again.')
+    if (current.text !== expected) {
+      setExpected(current.text)
+      throw new Error('Someone has changed the value. Check it above, and save again. Set replaces any value.')
     }
     await (ttl === '' ? replaceValue(feed, name, value, current.expiresAt) : setKey(feed, name, value, ttl))
     close()

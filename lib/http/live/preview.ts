@@ -2,6 +2,8 @@
 
 /** Maximum nesting depth of a preview. The limit also guards against circular references. */
 const maxPreviewDepth = 6
+/** A cache of the line break and indentation for each depth. */
+const lineBreaks: string[] = []
 
 /**
  * Formats a value on one line, with `…` marking omitted parts. The cost depends on `maxLength` rather than on the size
@@ -60,20 +62,23 @@ class ValueWriter {
 
   #writeObject(value: object, depth: number): void {
     if (Array.isArray(value)) return this.#writeItems('', value, depth)
+    if (Object.getPrototypeOf(value) === Object.prototype)
+      return this.#writeFields('', value, Object.keys(value), depth)
     if (value instanceof Set) return this.#writeItems('Set', value, depth)
-    if (value instanceof Map) return this.#writePairs('Map', value, depth)
+    if (value instanceof Map)
+      return this.#writeList('Map', '{}', value, depth, ([key, item]) => this.#writePair(key, item, depth))
     if (value instanceof Date) return this.#writeOther(value.toJSON() ?? 'Invalid Date')
     if (value instanceof RegExp) return this.#writeOther(String(value))
     if (value instanceof Error) return this.#writeError(value, depth)
     if (value instanceof ArrayBuffer || ArrayBuffer.isView(value)) return this.#writeBinary(value, depth)
-    this.#writePairs('', lazyEntries(value, Object.keys(value)), depth)
+    this.#writeFields('', value, Object.keys(value), depth)
   }
 
   /** Omits the stack, which for a decoded error is that of the decoder. */
   #writeError(error: Error, depth: number): void {
     this.#writeOther(`${error.name}: ${error.message}`)
     const fields = Object.getOwnPropertyNames(error).filter((name) => !['name', 'message', 'stack'].includes(name))
-    if (this.#isFull && fields.length > 0) this.#writePairs(' ', lazyEntries(error, fields), depth)
+    if (this.#isFull && fields.length > 0) this.#writeFields(' ', error, fields, depth)
   }
 
   #writeBinary(value: ArrayBuffer | ArrayBufferView, depth: number): void {
@@ -92,26 +97,33 @@ class ValueWriter {
     this.#writeList(type, '[]', items, depth, (item) => this.#write(item, depth + 1))
   }
 
-  #writePairs(type: string, pairs: Iterable<readonly [unknown, unknown]>, depth: number): void {
-    this.#writeList(type, '{}', pairs, depth, ([name, item]) => {
-      this.#write(name, depth + 1)
-      this.#text += this.#isFull ? ': ' : ':'
-      this.#write(item, depth + 1)
-    })
+  #writeFields(type: string, value: object, names: readonly string[], depth: number): void {
+    this.#writeList(type, '{}', names, depth, (name) => this.#writePair(name, Reflect.get(value, name), depth))
+  }
+
+  #writePair(key: unknown, item: unknown, depth: number): void {
+    this.#write(key, depth + 1)
+    this.#text += this.#isFull ? ': ' : ':'
+    this.#write(item, depth + 1)
   }
 
   #writeList<T>(type: string, brackets: string, items: Iterable<T>, depth: number, each: (item: T) => void): void {
-    const [lineBreak, indent] = this.#isFull ? [`\n${'  '.repeat(depth)}`, '  '] : ['', '']
+    const [lineBreak, itemStart] = [this.#lineBreak(depth), this.#lineBreak(depth + 1)]
     if (type !== '') this.#writeOther(type)
     this.#text += brackets.charAt(0)
-    let separator = ''
+    const separator = `,${itemStart}`
+    let isEmpty = true
     for (const item of items) {
       if (this.#room < 0) return
-      this.#text += separator + lineBreak + indent
-      separator = ','
+      this.#text += isEmpty ? itemStart : separator
+      isEmpty = false
       each(item)
     }
-    this.#text += (separator === '' ? '' : lineBreak) + brackets.charAt(1)
+    this.#text += (isEmpty ? '' : lineBreak) + brackets.charAt(1)
+  }
+
+  #lineBreak(depth: number): string {
+    return this.#isFull ? (lineBreaks[depth] ??= `\n${'  '.repeat(depth)}`) : ''
   }
 
   /** Writes text that isn't JSON. */
@@ -125,8 +137,4 @@ function formatPrimitive(value: unknown): string {
   // A symbol is the placeholder for a value that couldn't be decoded.
   if (typeof value === 'symbol') return '<unreadable>'
   return typeof value === 'bigint' ? `${value}n` : String(value)
-}
-
-function* lazyEntries(value: object, names: readonly string[]): Generator<[string, unknown]> {
-  for (const name of names) yield [name, Reflect.get(value, name)]
 }

@@ -22,13 +22,28 @@ t.test('a list keeps its rows under a resting pointer, and catches up when the p
   await shows(page, '.letters li:first-child', newer)
 })
 
-t.test('after a touch, a list keeps its rows until the user updates it', async (t) => {
+t.test('a list that the user has emptied keeps the next row that appears under the pointer', async (t) => {
+  const a = await served(t)
+  const mail = failingMail(t, a, await openFolder(t))
+  await mail.fail()
+  const page = await openView(t, a, view)
+  await button(page, 'Discard').click()
+  await shows(page, '.jobs', 'No dead letters.')
+  await page.getByText('No dead letters.').hover()
+  const seen = await mail.fail()
+  await shows(page, '.letters li', seen)
+  await mail.fail()
+  await button(page, update).waitFor()
+  t.strictSame(await page.locator('.letters a').allTextContents(), [seen])
+})
+
+t.test('on a touch screen, a list keeps its rows until the user updates it', async (t) => {
   const a = await served(t)
   const mail = failingMail(t, a, await openFolder(t))
   await mail.fail()
   const phone = { hasTouch: true, isMobile: true, viewport: { width: 390, height: 780 } }
   const { page } = await open(t, a, phone, `/#${view}`)
-  await page.locator('.letters li p').first().tap()
+  await page.locator('.letters li').waitFor()
   const newer = await mail.fail()
   await button(page, update).waitFor()
   t.equal(await page.locator('.letters li').count(), 1)
