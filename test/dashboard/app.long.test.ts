@@ -92,6 +92,8 @@ t.test('the dashboard shows live membership, keys, events and calls of a three-p
   const { page, found } = await open(t, a)
   await shows(page, '.peers .row', name)
   await shows(page, '.health', '3 of 3 peers alive')
+  const nameCell = page.locator('.peers .c-peer', { hasText: 'self' })
+  t.equal(await nameCell.evaluate((cell) => cell.scrollWidth - cell.clientWidth), 0, 'the self tag fits')
 
   const died = next(a, 'peer:stop')
   c.child.kill('SIGKILL')
