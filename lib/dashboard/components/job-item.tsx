@@ -46,17 +46,28 @@ export function JobItem({ job, isOpen, done }: JobProps & { readonly done: () =>
         {state !== 'done' && state !== 'failed' && (
           <Action label={state === 'dead' ? 'Discard' : 'Cancel'} about={token} act={remove} />
         )}
+        <JobTimes job={job} />
       </div>
     </li>
   )
 }
 
-function JobSummary({ job, isOpen }: JobProps) {
+/** These times change every second. They never wrap, because that would move the rows below. */
+function JobTimes({ job: { enqueuedAt, finishedAt, dueAt } }: Pick<JobProps, 'job'>) {
   const now = useNow()
+  const times = [
+    ...(dueAt === undefined ? [] : [`due in ${formatAge(dueAt - now)}`]),
+    ...(finishedAt === undefined ? [] : [`finished ${formatAge(now - finishedAt)} ago`]),
+    ...(enqueuedAt ? [`enqueued ${formatAge(now - enqueuedAt)} ago`] : []),
+  ]
+  return <Text of={times.join(', ')} className="faint times" />
+}
+
+function JobSummary({ job, isOpen }: JobProps) {
   // Keep the initial `isOpen`. Otherwise, a newer job arriving at the top of the list would collapse a stack trace that
   // the user is reading.
   const [wasOpen] = useState(isOpen)
-  const { token, state, from, enqueuedAt, finishedAt, key, isLarge, progress, dueAt, error } = job
+  const { token, state, from, key, isLarge, progress, error } = job
   const what = state === 'done' ? 'result' : 'input'
   const value = job[what]
   const worker = job.worker ?? error?.peer
@@ -95,14 +106,11 @@ function JobSummary({ job, isOpen }: JobProps) {
             from <Text of={from} />
           </>
         )}
-        {enqueuedAt ? `, ${formatAge(now - enqueuedAt)} ago` : ''}
-        {finishedAt !== undefined && `, finished ${formatAge(now - finishedAt)} ago`}
         {key !== undefined && (
           <>
             , key <Text of={key} />
           </>
         )}
-        {dueAt !== undefined && `, due in ${formatAge(Math.max(0, dueAt - now))}`}
         {formatAttempts(job)}
         {worker !== undefined && (
           <>

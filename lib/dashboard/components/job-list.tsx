@@ -2,36 +2,54 @@ import { useRef, useState } from 'preact/hooks'
 import type { JobRow, JobStatusRow } from '../../http/live/protocol.js'
 import { JobItem, type JobState } from './job-item.js'
 
-type Jobs = readonly (JobRow | JobStatusRow)[]
+interface Page {
+  readonly jobs: readonly (JobRow | JobStatusRow)[]
+}
+
+/** The page of jobs that the user sees, which can be older than the latest response. */
+export interface HeldPage<T extends Page> {
+  readonly page: T | undefined
+  /** Whether the latest response has different jobs. */
+  readonly isBehind: boolean
+  readonly setHeld: (isHeld: boolean) => void
+  readonly update: () => void
+  /** Removes a job that the user has acted on. */
+  readonly remove: (token: string) => void
+}
 
 /**
- * Lists jobs in one state, with action buttons. Calls `reload` after a successful action.
- *
- * Jobs look alike, so the user might not notice if one took another's place. The list therefore keeps its rows while
- * the pointer is over it. A touch screen has no hovering, so there it keeps them until the user asks for an update.
+ * Keeps a page of jobs unchanged while the pointer is over it. Jobs look alike, so the user might not notice if one
+ * took another's place. A touch screen has no hovering, so there the page only changes when the user asks.
  */
-export function JobList(props: { readonly jobs: Jobs; readonly state: JobState; readonly reload: () => void }) {
-  const { state, reload } = props
+export function useHeldPage<T extends Page>(response: T | undefined, reload: () => Promise<void>): HeldPage<T> {
   const [isHeld, setHeld] = useState(() => matchMedia('(hover: none)').matches)
+  /** The removed jobs that a response from before their removal can still contain. */
+  const [removed, setRemoved] = useState<readonly string[]>([])
   const [, rerender] = useState<object>()
-  const rows = useRef<Jobs>([])
-  // Until the next response arrives, the current one still contains the jobs that the user has removed.
-  const [edited, setEdited] = useState<{ readonly response: Jobs; readonly rest: Jobs }>()
-  const jobs = edited?.response === props.jobs ? edited.rest : props.jobs
-  const latest = new Map(jobs.map((job) => [job.token, job]))
-  const shown = isHeld && rows.current.length > 0 ? rows.current.map((job) => latest.get(job.token) ?? job) : jobs
-  rows.current = shown
-  const isBehind = shown.length !== jobs.length || shown.some(({ token }, at) => token !== jobs[at]?.token)
-  const remove = (token: string): void => {
-    const without = (all: Jobs): Jobs => all.filter((job) => job.token !== token)
-    rows.current = without(rows.current)
-    setEdited({ response: props.jobs, rest: without(jobs) })
-    reload()
+  const shown = useRef<T | undefined>(undefined)
+  const withoutRemoved = (page: T | undefined): T | undefined =>
+    page && { ...page, jobs: page.jobs.filter(({ token }) => !removed.includes(token)) }
+  const [latest, held] = [withoutRemoved(response), withoutRemoved(shown.current)]
+  shown.current = latest && isHeld && held?.jobs.length ? held : latest
+  return {
+    page: shown.current,
+    isBehind: JSON.stringify(shown.current?.jobs) !== JSON.stringify(latest?.jobs),
+    setHeld,
+    update() {
+      shown.current = latest
+      rerender({})
+    },
+    remove(token) {
+      setRemoved((tokens) => [...tokens, token])
+      void reload().then(() => setRemoved((tokens) => tokens.filter((each) => each !== token)))
+    },
   }
-  const update = (): void => {
-    rows.current = jobs
-    rerender({})
-  }
+}
+
+/** Lists jobs in one state, with action buttons. */
+export function JobList({ held, state }: { readonly held: HeldPage<Page>; readonly state: JobState }) {
+  const { page, isBehind, setHeld, update, remove } = held
+  const jobs = page?.jobs ?? []
   return (
     <div
       onPointerEnter={() => setHeld(true)}
@@ -44,9 +62,9 @@ export function JobList(props: { readonly jobs: Jobs; readonly state: JobState; 
           </button>
         )}
       </div>
-      {shown.length === 0 && <p>{state === 'dead' ? 'No dead letters.' : `No ${state} jobs.`}</p>}
+      {jobs.length === 0 && <p>{state === 'dead' ? 'No dead letters.' : `No ${state} jobs.`}</p>}
       <ul class="letters" aria-label={state === 'dead' ? 'Dead letters' : `${state} jobs`}>
-        {shown.map((job, at) => (
+        {jobs.map((job, at) => (
           <JobItem
             key={job.token}
             // A finished job has its own `state` (`done` or `failed`), which overrides the state of the list.

@@ -12,8 +12,8 @@ export interface Polled<T> {
   /** The latest response. It remains after a temporary failure, but not after the peer has rejected the request. */
   readonly value?: T | undefined
   readonly error?: RequestError | undefined
-  /** Sends the next request as soon as none is in flight. */
-  readonly reload: () => void
+  /** Sends the next request as soon as none is in flight. Resolves when that request has finished. */
+  readonly reload: () => Promise<void>
 }
 
 /** Options for {@link usePolling}. */
@@ -30,9 +30,12 @@ export function usePolling<T>(path: Path, options: PollingOptions<T> = {}): Poll
   const { query = {}, version } = options
   const target = JSON.stringify([path, query])
   const [last, setLast] = useState<Omit<Polled<T>, 'reload'> & { readonly target: string }>()
-  const latest = useRef({ options, version, wake: (): void => undefined }).current
+  const latest = useRef({ options, version, wake: (): void => undefined, waiters: [] as (() => void)[] }).current
   latest.options = options
-  const reload = useCallback(() => latest.wake(), [latest])
+  const reload = useCallback(() => {
+    latest.wake()
+    return new Promise<void>((resolve) => void latest.waiters.push(resolve))
+  }, [latest])
   useEffect(() => {
     const controller = new AbortController()
     const { signal } = controller
@@ -65,7 +68,9 @@ export function usePolling<T>(path: Path, options: PollingOptions<T> = {}): Poll
         let timer: ReturnType<typeof setTimeout> | undefined
         const woken = new Promise<void>((resolve) => (latest.wake = resolve))
         const { wake } = latest
+        const waiters = latest.waiters.splice(0)
         if (await load()) timer = setTimeout(wake, pollIntervalMs)
+        for (const resolve of waiters) resolve()
         await woken
         clearTimeout(timer)
       }
@@ -73,7 +78,7 @@ export function usePolling<T>(path: Path, options: PollingOptions<T> = {}): Poll
     return () => controller.abort()
   }, [feed, target, feed.connectionCount])
   useEffect(() => {
-    if (version !== latest.version) reload()
+    if (version !== latest.version) void reload()
     latest.version = version
   }, [version])
   return { ...(last?.target === target && last), reload }

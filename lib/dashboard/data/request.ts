@@ -26,8 +26,8 @@ export class RequestError extends Error {
   }
 
   /**
-   * Whether repeating the request is pointless, for example because the queue engine lacks the operation. A peer without
-   * a queue uses the same code, but a load balancer may send the next request to another one.
+   * Whether repeating the request is pointless, for example because the queue engine lacks the operation. A peer
+   * without a queue uses the same code, but a load balancer may send the next request to another one.
    */
   get isUnsupported(): boolean {
     return this.code === 'ERR_OPTION' && !this.message.includes(' has no queue')

@@ -2,7 +2,7 @@ import { useState } from 'preact/hooks'
 import type { JobRow, QueueRow } from '../../http/live/protocol.js'
 import { Action } from '../components/form.js'
 import { maxPreviewLength } from '../components/job-item.js'
-import { JobList } from '../components/job-list.js'
+import { JobList, useHeldPage } from '../components/job-list.js'
 import { ErrorText } from '../components/text.js'
 import { formatCount, formatDateTime, plural } from '../data/format.js'
 import { useSharedState } from '../data/hooks.js'
@@ -26,16 +26,17 @@ export function NewestDeadLetters({ row: { key: name, dead } }: { readonly row: 
     isFinal: () => true,
     version: dead,
   })
+  const held = useHeldPage(letters && { jobs: letters }, reload)
   return (
     <>
       <p class="faint">
         {letters && truncationNotice(letters.length, dead)}
-        <button type="button" class="link" onClick={reload}>
+        <button type="button" class="link" onClick={() => void reload()}>
           refresh
         </button>
       </p>
       <ErrorText of={error} />
-      {letters && <JobList jobs={letters} state="dead" reload={reload} />}
+      {letters && <JobList held={held} state="dead" />}
     </>
   )
 }

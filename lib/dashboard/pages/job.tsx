@@ -84,7 +84,7 @@ function JobStatusPanel({ token }: { readonly token: string }) {
           <>
             {' '}
             ·{' '}
-            <button type="button" class="link" onClick={reload}>
+            <button type="button" class="link" onClick={() => void reload()}>
               refresh
             </button>
           </>
@@ -94,7 +94,7 @@ function JobStatusPanel({ token }: { readonly token: string }) {
         <p>This job is either waiting or doesn't exist. RabbitMQ can't look up waiting jobs.</p>
       ) : (
         <ul class="letters">
-          <JobItem key={state} job={job} isOpen done={reload} />
+          <JobItem key={state} job={job} isOpen done={() => void reload()} />
         </ul>
       )}
     </>

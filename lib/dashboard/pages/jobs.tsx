@@ -7,7 +7,7 @@ import { formatCount, plural } from '../data/format.js'
 import { useSharedState } from '../data/hooks.js'
 import { usePolling } from '../data/polling.js'
 import { jobStates, maxPreviewLength, type JobState } from '../components/job-item.js'
-import { JobList } from '../components/job-list.js'
+import { JobList, useHeldPage } from '../components/job-list.js'
 import { countedStates, queuesLink, formatTotal } from '../data/queue-health.js'
 import { request } from '../data/request.js'
 import { ErrorText, SidePanel, Text } from '../components/text.js'
@@ -92,12 +92,15 @@ function PagedJobList({ row, state }: { readonly row: QueueRow; readonly state: 
   const [cursors, setCursors] = useState<readonly string[]>([])
   const listOptions = state === 'dead' ? { order: 'newest' } : { bounded: 'true' }
   const {
-    value: page,
+    value: response,
     error,
     reload,
   } = usePolling<JobPage | FinishedJobsPage>(['queues', row.key], {
     query: { state, limit: pageSize, preview: maxPreviewLength, ...listOptions, from: cursors.at(-1) },
   })
+  // Next continues from the page that the user sees, so that it skips no jobs.
+  const held = useHeldPage(response, reload)
+  const { page } = held
   if (error?.isUnsupported) {
     return state === 'dead' ? <NewestDeadLetters row={row} /> : <p>This queue engine cannot list {state} jobs.</p>
   }
@@ -139,7 +142,7 @@ function PagedJobList({ row, state }: { readonly row: QueueRow; readonly state: 
       ) : page.jobs.length === 0 && cursors.length > 0 ? (
         <p>There are no jobs on this page. Click Previous to go back.</p>
       ) : (
-        <JobList jobs={page.jobs} state={state} reload={reload} />
+        <JobList held={held} state={state} />
       )}
     </>
   )

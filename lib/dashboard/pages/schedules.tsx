@@ -25,7 +25,7 @@ export function ScheduleList() {
 }
 
 /** A schedule, with buttons to run or pause it. */
-function ScheduleItem({ schedule, reload }: { readonly schedule: ScheduleRow; readonly reload: () => void }) {
+function ScheduleItem({ schedule, reload }: { readonly schedule: ScheduleRow; readonly reload: () => Promise<void> }) {
   const { feed } = useSharedState()
   const now = useNow()
   const { name, id, when, timeZone, isPaused, nextAt, lastAt, lastOutcome, lastError } = schedule

@@ -6,8 +6,8 @@ const maxPreviewDepth = 6
 const lineBreaks: string[] = []
 
 /**
- * Formats a value on one line, with `…` marking omitted parts. The cost depends on `maxLength` rather than on the size
- * of the value.
+ * Formats a value on one line, with `…` marking omitted parts. The cost depends on `maxLength` rather than on the
+ * size of the value.
  */
 export function preview(value: unknown, maxLength: number): string {
   return new ValueWriter(maxLength, false).format(value).text
@@ -77,7 +77,9 @@ class ValueWriter {
   /** Omits the stack, which for a decoded error is that of the decoder. */
   #writeError(error: Error, depth: number): void {
     this.#writeOther(`${error.name}: ${error.message}`)
-    const fields = Object.getOwnPropertyNames(error).filter((name) => !['name', 'message', 'stack'].includes(name))
+    const fields = Object.getOwnPropertyNames(error).filter(
+      (name) => !['name', 'message', 'stack'].includes(name) && Reflect.get(error, name) !== undefined,
+    )
     if (this.#isFull && fields.length > 0) this.#writeFields(' ', error, fields, depth)
   }
 
