@@ -1,15 +1,17 @@
+import type { ComponentChildren } from 'preact'
 import { useRef, useState } from 'preact/hooks'
 import type { JobRow, JobStatusRow } from '../../http/live/protocol.js'
 import { JobItem, type JobState } from './job-item.js'
 
 interface Page {
   readonly jobs: readonly (JobRow | JobStatusRow)[]
+  readonly next?: string
 }
 
 /** The page of jobs that the user sees, which can be older than the latest response. */
 export interface HeldPage<T extends Page> {
   readonly page: T | undefined
-  /** Whether the latest response has different jobs. */
+  /** Whether the latest response has different jobs, or differs in whether more follow. */
   readonly isBehind: boolean
   readonly setHeld: (isHeld: boolean) => void
   readonly update: () => void
@@ -33,7 +35,7 @@ export function useHeldPage<T extends Page>(response: T | undefined, reload: () 
   shown.current = latest && isHeld && held?.jobs.length ? held : latest
   return {
     page: shown.current,
-    isBehind: JSON.stringify(shown.current?.jobs) !== JSON.stringify(latest?.jobs),
+    isBehind: summarize(shown.current) !== summarize(latest),
     setHeld,
     update() {
       shown.current = latest
@@ -46,8 +48,18 @@ export function useHeldPage<T extends Page>(response: T | undefined, reload: () 
   }
 }
 
-/** Lists jobs in one state, with action buttons. */
-export function JobList({ held, state }: { readonly held: HeldPage<Page>; readonly state: JobState }) {
+function summarize(page: Page | undefined): string {
+  return JSON.stringify([page?.jobs, page?.next === undefined])
+}
+
+/** Lists jobs in one state, with action buttons. The `children` come first, and pointing at them holds the list too. */
+export function JobList(props: {
+  readonly held: HeldPage<Page>
+  readonly state: JobState
+  readonly empty?: string | undefined
+  readonly children?: ComponentChildren
+}) {
+  const { held, state, empty = state === 'dead' ? 'No dead letters.' : `No ${state} jobs.`, children } = props
   const { page, isBehind, setHeld, update, remove } = held
   const jobs = page?.jobs ?? []
   return (
@@ -55,6 +67,7 @@ export function JobList({ held, state }: { readonly held: HeldPage<Page>; readon
       onPointerEnter={() => setHeld(true)}
       onPointerLeave={({ pointerType }) => pointerType !== 'touch' && setHeld(false)}
     >
+      {children}
       <div class="behind">
         {isBehind && (
           <button type="button" onClick={update}>
@@ -62,7 +75,7 @@ export function JobList({ held, state }: { readonly held: HeldPage<Page>; readon
           </button>
         )}
       </div>
-      {jobs.length === 0 && <p>{state === 'dead' ? 'No dead letters.' : `No ${state} jobs.`}</p>}
+      {jobs.length === 0 && <p>{empty}</p>}
       <ul class="letters" aria-label={state === 'dead' ? 'Dead letters' : `${state} jobs`}>
         {jobs.map((job, at) => (
           <JobItem

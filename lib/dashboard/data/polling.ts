@@ -12,7 +12,7 @@ export interface Polled<T> {
   /** The latest response. It remains after a temporary failure, but not after the peer has rejected the request. */
   readonly value?: T | undefined
   readonly error?: RequestError | undefined
-  /** Sends the next request as soon as none is in flight. Resolves when that request has finished. */
+  /** Sends the next request as soon as none is in flight. Resolves when it or a later one has succeeded. */
   readonly reload: () => Promise<void>
 }
 
@@ -51,9 +51,11 @@ export function usePolling<T>(path: Path, options: PollingOptions<T> = {}): Poll
       let seconds = 0
       const slow = new RequestError('The peer is slow to respond, so this may be out of date.')
       const timer = setInterval(() => ++seconds === slowSeconds && fail(slow, true), 1_000)
+      const waiterCount = latest.waiters.length
       try {
         const value = await request<T>(feed, 'GET', path, { query, signal })
         setLast({ target, value })
+        for (const resolve of latest.waiters.splice(0, waiterCount)) resolve()
         return latest.options.isFinal?.(value) !== true
       } catch (thrown) {
         const error = thrown as RequestError
@@ -68,9 +70,7 @@ export function usePolling<T>(path: Path, options: PollingOptions<T> = {}): Poll
         let timer: ReturnType<typeof setTimeout> | undefined
         const woken = new Promise<void>((resolve) => (latest.wake = resolve))
         const { wake } = latest
-        const waiters = latest.waiters.splice(0)
         if (await load()) timer = setTimeout(wake, pollIntervalMs)
-        for (const resolve of waiters) resolve()
         await woken
         clearTimeout(timer)
       }

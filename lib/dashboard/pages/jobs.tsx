@@ -110,40 +110,40 @@ function PagedJobList({ row, state }: { readonly row: QueueRow; readonly state: 
     state === 'delayed' && cursors.length === 0 && page?.jobs.length === row.delayed && page.jobs.length < pageSize
       ? undefined
       : page?.next
+  const empty = page === undefined ? (error ? '' : '…') : explainEmptyPage(next !== undefined, cursors.length > 0)
   return (
     <>
       <ErrorText of={error} />
       {page && 'among' in page && (
         <p class="faint">Only the newest {formatCount(page.among)} outcomes across all job names are searched.</p>
       )}
-      {(cursors.length > 0 || next !== undefined) && (
-        <nav class="pages" aria-label="Pages">
-          <button type="button" disabled={cursors.length === 0} onClick={() => setCursors(cursors.slice(0, -1))}>
-            Previous
-          </button>
-          <span>
-            page {cursors.length + 1}
-            {state === 'dead' && ', newest first'}
-            {next !== undefined && ' (more available)'}
-          </span>
-          <button
-            type="button"
-            disabled={next === undefined}
-            onClick={() => next !== undefined && setCursors([...cursors, next])}
-          >
-            Next
-          </button>
-        </nav>
-      )}
-      {page === undefined ? (
-        !error && <p class="faint">…</p>
-      ) : page.jobs.length === 0 && next !== undefined ? (
-        <p>No matching jobs in this part of the queue. Click Next to keep looking.</p>
-      ) : page.jobs.length === 0 && cursors.length > 0 ? (
-        <p>There are no jobs on this page. Click Previous to go back.</p>
-      ) : (
-        <JobList held={held} state={state} />
-      )}
+      <JobList {...{ held, state, empty }}>
+        {(cursors.length > 0 || next !== undefined) && (
+          <nav class="pages" aria-label="Pages">
+            <button type="button" disabled={cursors.length === 0} onClick={() => setCursors(cursors.slice(0, -1))}>
+              Previous
+            </button>
+            <span>
+              page {cursors.length + 1}
+              {state === 'dead' && ', newest first'}
+              {next !== undefined && ' (more available)'}
+            </span>
+            <button
+              type="button"
+              disabled={next === undefined}
+              onClick={() => next !== undefined && setCursors([...cursors, next])}
+            >
+              Next
+            </button>
+          </nav>
+        )}
+      </JobList>
     </>
   )
+}
+
+/** Returns the text for a page without jobs, unless it is the only page. */
+function explainEmptyPage(hasNext: boolean, hasPrevious: boolean): string | undefined {
+  if (hasNext) return 'No matching jobs in this part of the queue. Click Next to keep looking.'
+  return hasPrevious ? 'There are no jobs on this page. Click Previous to go back.' : undefined
 }

@@ -109,15 +109,41 @@ t.test('a response from before a discard does not bring the job back', async (t)
   t.equal(await page.locator('.letters li').count(), 0)
 })
 
-t.test('Next continues after the last job that the user has seen', async (t) => {
+for (const [device, options] of Object.entries({ mouse: {}, phone })) {
+  t.test(`Next continues after the last job that the user has seen, with a ${device}`, async (t) => {
+    const a = await served(t)
+    const mail = failingMail(t, a, await openFolder(t))
+    const tokens = []
+    for (let i = 0; i < 22; i++) tokens.push(await mail.fail())
+    const { page } = await open(t, a, options, `/#${view}`)
+    const press = device === 'phone' ? 'tap' : 'click'
+    await button(page, 'Discard').first()[press]()
+    await button(page, update).waitFor()
+    await button(page, 'Next')[press]()
+    await shows(page, '.letters li', tokens[0] ?? '')
+    t.strictSame(await page.locator('.letters a').allTextContents(), [tokens[1], tokens[0]])
+  })
+}
+
+t.test('a full page offers an update when a next page appears', async (t) => {
   const a = await served(t)
-  const mail = failingMail(t, a, await openFolder(t))
-  const tokens = []
-  for (let i = 0; i < 22; i++) tokens.push(await mail.fail())
+  const { work } = failingMail(t, a, await openFolder(t))
+  for (let i = 0; i < 20; i++) await work.enqueue('report', i)
+  const { page } = await open(t, a, phone, '/#queues?name=report&state=waiting')
+  await page.locator('.letters li').nth(19).waitFor()
+  await work.enqueue('report', 20)
+  await button(page, update).tap()
+  await t.resolves(button(page, 'Next').waitFor())
+})
+
+t.test('a discarded job stays hidden while the list cannot be reloaded', async (t) => {
+  const a = await served(t)
+  await failingMail(t, a, await openFolder(t)).fail()
   const { page } = await open(t, a, phone, `/#${view}`)
-  await button(page, 'Discard').first().tap()
-  await button(page, update).waitFor()
-  await button(page, 'Next').tap()
-  await shows(page, '.letters li', tokens[0] ?? '')
-  t.strictSame(await page.locator('.letters a').allTextContents(), [tokens[1], tokens[0]])
+  await button(page, 'Discard').waitFor()
+  await page.route(/\/queues\/mail/, (route) => route.abort())
+  await button(page, 'Discard').tap()
+  await shows(page, '.jobs', 'No dead letters.')
+  for (let i = 0; i < 2; i++) await page.waitForEvent('requestfailed')
+  t.equal(await page.locator('.letters li').count(), 0)
 })
