@@ -110,35 +110,33 @@ function PagedJobList({ row, state }: { readonly row: QueueRow; readonly state: 
     state === 'delayed' && cursors.length === 0 && page?.jobs.length === row.delayed && page.jobs.length < pageSize
       ? undefined
       : page?.next
-  const empty = page === undefined ? (error ? '' : '…') : explainEmptyPage(next !== undefined, cursors.length > 0)
+  const empty = error ? '' : page === undefined ? '…' : explainEmptyPage(next !== undefined, cursors.length > 0)
   return (
-    <>
+    <JobList {...{ held, state, empty }}>
       <ErrorText of={error} />
       {page && 'among' in page && (
         <p class="faint">Only the newest {formatCount(page.among)} outcomes across all job names are searched.</p>
       )}
-      <JobList {...{ held, state, empty }}>
-        {(cursors.length > 0 || next !== undefined) && (
-          <nav class="pages" aria-label="Pages">
-            <button type="button" disabled={cursors.length === 0} onClick={() => setCursors(cursors.slice(0, -1))}>
-              Previous
-            </button>
-            <span>
-              page {cursors.length + 1}
-              {state === 'dead' && ', newest first'}
-              {next !== undefined && ' (more available)'}
-            </span>
-            <button
-              type="button"
-              disabled={next === undefined}
-              onClick={() => next !== undefined && setCursors([...cursors, next])}
-            >
-              Next
-            </button>
-          </nav>
-        )}
-      </JobList>
-    </>
+      {(cursors.length > 0 || next !== undefined) && (
+        <nav class="pages" aria-label="Pages">
+          <button type="button" disabled={cursors.length === 0} onClick={() => setCursors(cursors.slice(0, -1))}>
+            Previous
+          </button>
+          <span>
+            page {cursors.length + 1}
+            {state === 'dead' && ', newest first'}
+            {next !== undefined && ' (more available)'}
+          </span>
+          <button
+            type="button"
+            disabled={next === undefined}
+            onClick={() => next !== undefined && setCursors([...cursors, next])}
+          >
+            Next
+          </button>
+        </nav>
+      )}
+    </JobList>
   )
 }
 
