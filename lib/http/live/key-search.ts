@@ -14,8 +14,6 @@ const maxCostPerStep = 5_000
  * have many presence lists, such as one per room.
  */
 const ownerScanCost = 8
-/** The cost of finding a matching key's place in the sort order, counted against `maxCostPerStep`. */
-const rankCost = 1
 /**
  * The cost of building a result row, counted against `maxCostPerStep`. It includes decoding and formatting the value.
  */
@@ -210,7 +208,8 @@ export class KeySearch {
         if (key === undefined || !this.#matchesQuery(peer, key)) continue
         count++
         if (!findsFirst) continue
-        left -= rankCost * scanCost(key)
+        // Ranking a key costs about as much as scanning it.
+        left -= scanCost(key)
         found.add(rankKey(this.#query, peer, key, () => this.#owners.getEntry(peer, key, 0) ?? {}))
       }
     }
