@@ -39,6 +39,9 @@ function handleCallerMessage({ port, server }: MessageReceivers, session: Sessio
     case MessageKind.outputAck:
       if (end - at === 4) session.fragments.handleAck(MessageKind.outputFragment, serial, readU32(frame, at))
       return end - at === 4
+    case MessageKind.pipeline:
+      session.incoming.get(serial)?.allowPipelining()
+      return at === end
     case MessageKind.verifyRunning:
       server.rejectUnknownCalls(session, readSerials(frame, at, end))
       return true

@@ -1,7 +1,9 @@
 import t from 'tap'
+import { pick, seededRandom } from '../../../lib/common/pure/random.js'
 import type { Clock } from '../../../lib/common/time/clock.js'
 import { MessageKind } from '../../../lib/work/wire/frame.js'
-import { FragmentReceiver, FragmentSender } from '../../../lib/work/wire/fragments.js'
+import { FragmentReceiver, FragmentSender, fragmentTag } from '../../../lib/work/wire/fragments.js'
+import { Crew } from '../fixtures/crew.js'
 
 const { inputFragment, outputFragment } = MessageKind
 
@@ -9,14 +11,14 @@ interface Sent {
   kind: number
   serial: number
   offset: number
-  isLast: boolean
+  flags: number
   bytes: Uint8Array
 }
 
 function recordingSender(now = () => 0) {
   const sent: Sent[] = []
-  const sender = new FragmentSender({ now }, (kind, serial, offset, isLast, bytes) => {
-    sent.push({ kind, serial, offset, isLast, bytes })
+  const sender = new FragmentSender({ now }, (kind, serial, offset, flags, bytes) => {
+    sent.push({ kind, serial, offset, flags, bytes })
   })
   return { sender, sent }
 }
@@ -36,8 +38,8 @@ t.test('a large value is sent in fragments and reassembled', async (t) => {
   let isSent = false
   const large = value(500_000)
   sender.add(inputFragment, 1, large, () => (isSent = true))
-  for (const { offset, isLast, bytes } of sent) {
-    t.ok(receiver.append(offset, isLast, bytes))
+  for (const { offset, flags, bytes } of sent) {
+    t.ok(receiver.append(offset, flags, bytes))
     sender.handleAck(inputFragment, 1, receiver.takeAckBytes())
   }
   t.notOk(isSent, 'the last bytes are acknowledged once the value is assembled')
@@ -77,10 +79,10 @@ function mostUnacked(roundTripMs: number, bytesPerMs: number): number {
   let [unacked, most, arrivedAt, taken] = [0, 0, 0, 0]
   while (!receiver.isComplete) {
     for (; taken < sent.length; taken++) {
-      const { offset, isLast, bytes } = sent[taken] as Sent
+      const { offset, flags, bytes } = sent[taken] as Sent
       unacked += bytes.length
       arrivedAt = Math.max(arrivedAt, now + roundTripMs / 2) + bytes.length / bytesPerMs
-      receiver.append(offset, isLast, bytes)
+      receiver.append(offset, flags, bytes)
       const acked = receiver.takeAckBytes()
       if (acked > 0) acks.push({ at: arrivedAt + roundTripMs / 2, bytes: acked })
     }
@@ -112,10 +114,10 @@ t.test(
     for (let serial = 1; serial <= 50; serial++) sender.add(inputFragment, serial, large, () => arrived++)
     const unacked = new Map<number, number>()
     let most = 0
-    for (const [at, { serial, isLast, bytes }] of sent.entries()) {
+    for (const [at, { serial, flags, bytes }] of sent.entries()) {
       most = Math.max(most, sent.length - at)
       const count = (unacked.get(serial) ?? 0) + bytes.length
-      const isAcked = isLast || count >= 96 << 10
+      const isAcked = flags === 1 || count >= 96 << 10
       unacked.set(serial, isAcked ? 0 : count)
       if (isAcked) sender.handleAck(inputFragment, serial, count)
     }
@@ -130,7 +132,7 @@ t.test('canceling a transfer frees its part of the flow control window for other
   sender.add(outputFragment, 2, value(100_000), () => undefined)
   sender.cancel(inputFragment, 1)
   t.equal(sent.at(-1)?.serial, 2)
-  t.ok(sent.at(-1)?.isLast)
+  t.equal(sent.at(-1)?.flags, 1)
   const serialsOf = (kind: MessageKind): number[] => sender.inFlight(kind).map(({ serial }) => serial)
   sender.cancelAll(inputFragment)
   t.strictSame(serialsOf(outputFragment), [2])
@@ -140,9 +142,101 @@ t.test('canceling a transfer frees its part of the flow control window for other
 
 t.test('the receiver rejects a fragment that is out of order or follows the last one', async (t) => {
   const receiver = new FragmentReceiver()
-  t.ok(receiver.append(0, false, value(10)))
-  t.notOk(receiver.append(11, false, value(10)))
-  t.notOk(receiver.append(0, false, value(10)))
-  t.ok(receiver.append(10, true, value(5)))
-  t.notOk(receiver.append(15, false, value(5)))
+  t.ok(receiver.append(0, 0, value(10)))
+  t.notOk(receiver.append(11, 0, value(10)))
+  t.notOk(receiver.append(0, 0, value(10)))
+  t.ok(receiver.append(10, 1, value(5)))
+  t.notOk(receiver.append(15, 0, value(5)))
+})
+
+t.test('the receiver rejects a fragment of another chunk, even at the expected offset', async (t) => {
+  const receiver = new FragmentReceiver(fragmentTag(5))
+  t.notOk(receiver.append(0, fragmentTag(6), value(10)))
+  t.ok(receiver.append(0, fragmentTag(5), value(10)))
+  t.notOk(receiver.append(10, fragmentTag(6) + 1, value(10)))
+  t.ok(receiver.append(10, fragmentTag(5) + 1, value(10)))
+})
+
+t.test(
+  'a chunk waits for an earlier one that has no tag, or that takes several iterations to reassemble',
+  async (t) => {
+    for (const [bytes, tag, expected] of [
+      [60_000, 0, 1],
+      [60_000, fragmentTag(0), 2],
+      [270_000, fragmentTag(0), 1],
+    ] as const) {
+      const { sender } = recordingSender()
+      let announced = 0
+      sender.add(
+        outputFragment,
+        1,
+        value(bytes),
+        () => undefined,
+        () => announced++,
+        tag,
+      )
+      sender.add(
+        outputFragment,
+        1,
+        value(60_000),
+        () => undefined,
+        () => announced++,
+        fragmentTag(1),
+      )
+      sender.handleAck(outputFragment, 1, bytes - 1)
+      t.equal(announced, expected, `${bytes} bytes with tag ${tag}`)
+      sender.handleAck(outputFragment, 1, 1)
+      t.equal(announced, 2)
+    }
+  },
+)
+
+/** Serves a stream in which every byte of a chunk is its index. Returns a function that reads and checks one. */
+function serveChunks(crew: Crew) {
+  crew.work(1).serve('chunks', async function* (sizes: number[]) {
+    for (const [i, bytes] of sizes.entries()) yield Buffer.alloc(bytes, i)
+  })
+  return async (sizes: readonly number[]): Promise<boolean[]> => {
+    const areIntact: boolean[] = []
+    for await (const chunk of crew.work(0).stream<Buffer>('chunks', sizes)) {
+      areIntact.push(chunk.equals(Buffer.alloc(sizes[areIntact.length] ?? 0, areIntact.length)))
+    }
+    return areIntact
+  }
+}
+
+t.test('a stream sends several 64 KiB chunks per round trip', async (t) => {
+  const crew = await Crew.of(2, { latencyMs: [10, 10] })
+  const read = serveChunks(crew)
+  await crew.sim.run(500)
+  const sizes = Array.from({ length: 140 }, () => 65_536)
+  const { value: areIntact, tookMs } = await crew.settles(read(sizes))
+  t.strictSame(
+    areIntact,
+    sizes.map(() => true),
+  )
+  t.ok(tookMs / 20 < sizes.length / 3, `${tookMs / 20} round trips`)
+})
+
+t.test('chunks of mixed sizes arrive intact and in order if connections keep breaking', async (t) => {
+  for (let seed = 1; seed <= 10; seed++) {
+    const random = seededRandom(seed)
+    const crew = await Crew.of(2, { seed })
+    const { sim } = crew
+    const read = serveChunks(crew)
+    await sim.run(500)
+    sim.network.throttle(1, { sendBytesPerSecond: 20e6 })
+    const pickSizes = (): number[] =>
+      Array.from({ length: 30 }, () => pick(random, [10, 65_536, 65_536, 65_536, 65_536, 100_000, 300_000]) ?? 0)
+    const streams = crew.watch(Promise.all(Array.from({ length: 1 + (seed % 3) }, () => read(pickSizes()))))
+    for (let resets = 0; resets < 8; resets++) {
+      await sim.run(1 + random.below(60))
+      sim.network.refuse(0, 1)
+      sim.network.refuse(1, 0)
+      sim.heal()
+    }
+    const results = (await crew.value(streams)).flat()
+    t.strictSame([results.length, results.every(Boolean)], [30 * (1 + (seed % 3)), true], `seed ${seed}`)
+    t.has(crew.work(1).stats, { inflight: 0, heldBytes: 0 })
+  }
 })
