@@ -183,13 +183,22 @@ t.test(
         () => announced++,
         fragmentTag(1),
       )
-      sender.handleAck(outputFragment, 1, bytes - 1)
+      sender.handleAck(outputFragment, 1, bytes - 1, tag)
       t.equal(announced, expected, `${bytes} bytes with tag ${tag}`)
-      sender.handleAck(outputFragment, 1, 1)
+      sender.handleAck(outputFragment, 1, 1, tag)
       t.equal(announced, 2)
     }
   },
 )
+
+t.test('a second acknowledgment of a resent chunk is not taken for that of the next chunk', async (t) => {
+  const { sender } = recordingSender()
+  const acked: number[] = []
+  for (const i of [0, 1]) sender.add(outputFragment, 1, value(60_000), () => acked.push(i), undefined, fragmentTag(i))
+  sender.restartAll(outputFragment)
+  for (const _ of [0, 1]) sender.handleAck(outputFragment, 1, 60_000, fragmentTag(0))
+  t.strictSame(acked, [0])
+})
 
 /** Serves a stream in which every byte of a chunk is its index. Returns a function that reads and checks one. */
 function serveChunks(crew: Crew) {
