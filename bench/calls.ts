@@ -1,10 +1,10 @@
 /**
  * Measures the throughput and latency of calls between two processes. NATS and Redis run as a third process, and only
- * BullMQ stores its calls (in Redis, without persistence). The other scenarios cover a slow worker, a killed worker, a
- * large payload, and many pending calls.
+ * BullMQ stores its calls (in Redis, without persistence). The other scenarios cover the CPU time for text of several
+ * sizes, a slow worker, a killed worker, small calls during a large one, and many pending calls.
  *
  * ```
- * node --import tsx bench/calls.ts [--rivals] [speed slow killed large memory]
+ * node --import tsx bench/calls.ts [--rivals] [speed sizes slow killed large memory]
  * ```
  */
 import type { BrokerCallsCommands } from './children/broker-calls.js'
@@ -16,10 +16,10 @@ import { runInterleaved, type Contender, type Starters, type RoundResults } from
 import { freePorts } from './lib/peers.js'
 import { readArguments, report, type MetricResult } from './lib/report.js'
 import { summarize } from './lib/sample.js'
-import { startNats, startRedis, type Server } from './lib/servers.js'
+import { startNats, startRedis } from './lib/servers.js'
 import { sleep } from './lib/time.js'
 
-const args = readArguments(['speed', 'slow', 'killed', 'large', 'memory'])
+const args = readArguments(['speed', 'sizes', 'slow', 'killed', 'large', 'memory'])
 const repetitions = args.repetitions ?? 5
 const loadDurationMs = args.quick ? 300 : 1_000
 
@@ -59,13 +59,16 @@ async function startCluster(serviceMs: readonly number[], concurrency = 1): Prom
   return children
 }
 
-async function startMoleculer(transport: MoleculerTransport, ...servers: Server[]): Promise<Contender<Metric>> {
+/** Starts a caller and a worker. */
+async function startMoleculer(
+  transport: MoleculerTransport,
+): Promise<[Child<MoleculerCommands>, Child<MoleculerCommands>]> {
   const worker = await spawnChild<MoleculerCommands>('moleculer')
   const caller = await spawnChild<MoleculerCommands>('moleculer')
   await Promise.all([worker, caller].map((child) => child.call('load')))
   await Promise.all([worker.call('start', [0], transport), caller.call('start', [1], transport)])
   await caller.call('waitForEcho')
-  return createContender(caller, worker, ...servers)
+  return [caller, worker]
 }
 
 async function startBroker(kind: 'nats' | 'bullmq'): Promise<Contender<Metric>> {
@@ -79,13 +82,39 @@ async function startBroker(kind: 'nats' | 'bullmq'): Promise<Contender<Metric>> 
 
 const starters: Starters<Metric> = {
   ours: async () => createContender(...((await startCluster([0])) as [Child<CallsCommands>, Child<CallsCommands>])),
-  moleculerTcp: async () => startMoleculer({ tcp: await freePorts(2) }),
+  moleculerTcp: async () => createContender(...(await startMoleculer({ tcp: await freePorts(2) }))),
   moleculerNats: async () => {
     const server = await startNats()
-    return startMoleculer({ nats: server.port }, server)
+    return createContender(...(await startMoleculer({ nats: server.port })), server)
   },
   nats: () => startBroker('nats'),
   bullmq: () => startBroker('bullmq'),
+}
+
+const textSizes = { '1kB': 1e3, '10kB': 1e4, '100kB': 1e5, '1MB': 1e6, '8MB': 8e6 }
+type TextSize = keyof typeof textSizes
+
+interface TextCaller {
+  call(command: 'echoText', bytes: number, count: number): Promise<void>
+  call(command: 'usage'): Promise<{ cpuMs: number }>
+  end(): Promise<void>
+}
+
+/** Measures the CPU time per call of both processes, in milliseconds, for each size of text. */
+function createSizeContender(pair: readonly TextCaller[]): Contender<TextSize> {
+  const cpuMs = async (): Promise<number> =>
+    (await Promise.all(pair.map((child) => child.call('usage')))).reduce((sum, usage) => sum + usage.cpuMs, 0)
+  const measureSizes = async (): Promise<RoundResults<TextSize>> => {
+    const results: RoundResults<TextSize> = {}
+    for (const [size, bytes] of Object.entries(textSizes)) {
+      const count = Math.ceil(Math.min(5_000, 5e7 / bytes) / (args.quick ? 10 : 1))
+      const before = await cpuMs()
+      await pair[0]?.call('echoText', bytes, count)
+      results[size as TextSize] = ((await cpuMs()) - before) / count
+    }
+    return results
+  }
+  return { measure: measureSizes, processes: pair }
 }
 
 /** Measures p99 latency at 70% load with four workers, one of which is five times slower than the others. */
@@ -162,6 +191,16 @@ if (args.runsPart('speed')) {
     { name: 'one at a time, p50', unit: 'ms', ...columns('p50') },
     { name: 'one at a time, p99', unit: 'ms', ...columns('p99') },
   )
+}
+if (args.runsPart('sizes')) {
+  const sizeStarters: Starters<TextSize> = {
+    ours: async () => createSizeContender(await startCluster([0])),
+    moleculerTcp: async () => createSizeContender(await startMoleculer({ tcp: await freePorts(2) })),
+  }
+  const columns = await runInterleaved(args, sizeStarters, { rounds: args.repetitions ?? 7, warmUps: 2 })
+  for (const id of Object.keys(textSizes) as TextSize[]) {
+    metricResults.push({ id, name: `CPU time of a call with ${id} of text`, unit: 'ms', ...columns(id) })
+  }
 }
 const shouldRun = (part: string): boolean => args.runsPart(part) && args.includesSystem('ours')
 if (shouldRun('slow')) {

@@ -4,10 +4,10 @@ import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { Telepathine } from '../../lib/index.js'
 import { Dispatcher, type CallOptions } from '../../lib/work/index.js'
-import { callAtMaxRate, quantile, callAtFixedRate, type LoadResult } from '../lib/load-generator.js'
-import { payload } from '../lib/payload.js'
+import { callAtMaxRate, quantile, callAtFixedRate, echoRepeatedly, type LoadResult } from '../lib/load-generator.js'
+import { largeText, payload } from '../lib/payload.js'
 import { serve } from '../lib/serve.js'
-import { now, sleep } from '../lib/time.js'
+import { cpuMs, now, sleep } from '../lib/time.js'
 
 let peer: Telepathine
 let work: Dispatcher
@@ -49,6 +49,11 @@ const commands = {
 
   flood: (inflight: number, ms: number): Promise<LoadResult> =>
     callAtMaxRate((n) => work.request('echo', payload(n)), inflight, ms),
+
+  echoText: (bytes: number, count: number): Promise<void> =>
+    echoRepeatedly((text) => work.request('echo', text), largeText(bytes), count),
+
+  usage: () => ({ cpuMs: cpuMs() }),
 
   steady: (perSecond: number, seconds: number, options: CallOptions): Promise<LoadResult> =>
     callAtFixedRate((n) => work.request('echo', payload(n), options), perSecond, seconds),

@@ -1,6 +1,6 @@
 /** Runs several Moleculer nodes in one process, to measure calls, events, joining and failure detection. */
-import { callAtMaxRate, type LoadResult } from '../lib/load-generator.js'
-import { payloadNumber, payload } from '../lib/payload.js'
+import { callAtMaxRate, echoRepeatedly, type LoadResult } from '../lib/load-generator.js'
+import { largeText, payloadNumber, payload } from '../lib/payload.js'
 import { requireAlternative } from '../lib/alternatives.js'
 import { serve } from '../lib/serve.js'
 import { cpuMs, now, sendThenSleep } from '../lib/time.js'
@@ -67,6 +67,9 @@ const commands = {
   flood: (inflight: number, ms: number): Promise<LoadResult> =>
     callAtMaxRate((n) => (brokers[0] as Broker).call('bench.echo', payload(n)), inflight, ms),
 
+  echoText: (bytes: number, count: number): Promise<void> =>
+    echoRepeatedly((text) => (brokers[0] as Broker).call('bench.echo', text), largeText(bytes), count),
+
   clear(): void {
     received = { count: 0, outOfOrder: 0, last: 0, cpuMs: 0 }
   },
@@ -123,7 +126,7 @@ async function startNode(n: number, transport: MoleculerTransport): Promise<void
 function transporter(n: number, transport: MoleculerTransport): object {
   if ('nats' in transport) return { type: 'NATS', options: { servers: `127.0.0.1:${transport.nats}` } }
   const urls = transport.tcp.map((port, i) => `tcp://127.0.0.1:${port}/node-${i}`)
-  return { type: 'TCP', options: { udpDiscovery: false, urls, port: transport.tcp[n] } }
+  return { type: 'TCP', options: { udpDiscovery: false, urls, port: transport.tcp[n], maxPacketSize: 16 << 20 } }
 }
 
 serve(commands)

@@ -29,4 +29,6 @@ export const maxCostRatios: Readonly<Record<string, Readonly<Record<string, numb
   split40: { 'bytes, split': 1.05, 'connections, split': 1.25, 'bytes, healing': 1.35, 'connections, healing': 1.2 },
   split80: { 'bytes, split': 1.05, 'connections, split': 1.25, 'bytes, healing': 1.35, 'connections, healing': 1.2 },
   narrow: { bytes: 1.1 },
+  large: { instructions: 1.02 },
+  buffers: { '100 kB text': 0.25, '2 MB text': 0.3, '100 kB bytes': 0.8 },
 }

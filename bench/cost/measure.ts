@@ -62,9 +62,9 @@ export async function measure(name: string, { probe, released, present }: Builds
       return [{ instructions: instructionsBetweenReadings(readings) / operations }]
     }
     if (server !== undefined) return [await run([...seededNodeCommand(1), ...args, await server.createDatabase()])]
-    const { seeds = defaultSeedCount } = workload as TrafficWorkload
+    const { seeds = defaultSeedCount, v8Flags = [] } = workload as TrafficWorkload
     const runs: Counts[] = []
-    for (let seed = 1; seed <= seeds; seed++) runs.push(await run([...seededNodeCommand(seed), ...args]))
+    for (let seed = 1; seed <= seeds; seed++) runs.push(await run([...seededNodeCommand(seed), ...v8Flags, ...args]))
     return runs
   }
 

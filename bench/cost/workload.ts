@@ -22,6 +22,7 @@ export interface TrafficWorkload {
   readonly description: string
   /** Number of random seeds to run the workload with. Defaults to 4. */
   readonly seeds?: number
+  readonly v8Flags?: readonly string[]
   count(cluster: WorkloadCluster): Promise<Counts>
 }
 

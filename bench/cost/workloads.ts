@@ -4,6 +4,7 @@ import { runInNewContext } from 'node:vm'
 import type { Telepathine } from '../../lib/index.js'
 import { measureCatchUp } from './catch-up.js'
 import type * as DatabaseWorkloads from './database-workloads.js'
+import { largeHeapFlags, measureAllocation, prepareLargeCalls, startEcho } from './large-calls.js'
 import { measurePartition } from './partition.js'
 import type { WorkloadCluster } from './probe/workload-cluster.js'
 import type { Counts, Round, Workload } from './workload.js'
@@ -74,6 +75,14 @@ export const workloads: Readonly<Record<string, Workload>> = {
   split40: partitionWorkload(40),
   split80: partitionWorkload(80),
   narrow: { kind: 'traffic', description: 'a returning peer gets 3 MB of keys at 2 Mbit/s', count: measureCatchUp },
+  large: { kind: 'instructions', description: 'a call with 100 kB of text', prepare: prepareLargeCalls },
+  buffers: {
+    kind: 'traffic',
+    description: 'bytes that a large call allocates',
+    seeds: 1,
+    v8Flags: largeHeapFlags,
+    count: measureAllocation,
+  },
 }
 
 async function prepareEvents(cluster: WorkloadCluster, count: number, valueOf: (i: number) => unknown): Promise<Round> {
@@ -168,12 +177,7 @@ async function prepareKeyListing(cluster: WorkloadCluster): Promise<Round> {
 }
 
 async function prepareEchoCalls(cluster: WorkloadCluster, concurrency: number, callsPerCaller: number): Promise<Round> {
-  const [first, second] = await cluster.startPair()
-  const [caller, worker] = [new cluster.library.Dispatcher(first), new cluster.library.Dispatcher(second)]
-  worker.serve('echo', (value) => value, { concurrency: 256 })
-  await cluster.time.advance(1_000)
-  // Advance virtual time in short steps, or heartbeats would make up more of the cost than they do with real calls.
-  cluster.time.stepMs = 0.05
+  const caller = await startEcho(cluster)
   const runCalls = async (): Promise<void> => {
     for (let i = 0; i < callsPerCaller; i++) {
       if ((await caller.request('echo', text(0))) !== text(0)) throw new Error('echo must return its input')

@@ -72,3 +72,13 @@ function countFailure(failures: Record<string, number>, error: unknown): void {
   const code = String((error as { code?: unknown }).code ?? error)
   failures[code] = (failures[code] ?? 0) + 1
 }
+
+/** Echoes a value `count` times, one call at a time. Throws if it comes back changed. */
+export async function echoRepeatedly(
+  echo: (text: string) => Promise<unknown>,
+  text: string,
+  count: number,
+): Promise<void> {
+  for (let i = 1; i < count; i++) await echo(text)
+  if ((await echo(text)) !== text) throw new Error('the text came back changed')
+}

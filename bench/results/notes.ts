@@ -45,8 +45,9 @@ export const sets: Note = {
     'members in 4 processes, and the warm-up is 2,000 writes. Each sample is the median of six writes, so it ' +
     'excludes the very first one, for which Moleculer has to open connections.',
   tradeOff:
-    "The extra latency is almost all overhead. Storing the value accounts for only a small part of a receiver's " +
-    'CPU time, and the rest is spread over code that runs too rarely for V8 to optimize it.',
+    'Every receiver validates the write, stores it and plans how to relay it. That path is longer than delivering an ' +
+    'event, even once V8 has optimized it, and rare writes also leave it unoptimized. A shorter path only ties with ' +
+    'Moleculer, and winning would mean giving up both the storage and the checks.',
 }
 
 export const gossip: Note = {
@@ -69,8 +70,8 @@ export const map: Note = {
     "of the 66 measured writes are their process's first. Both systems run in the same processes, so " +
     "telepathine's heartbeats also slow down the Redis clients.",
   tradeOff:
-    'The extra latency is almost all overhead from unoptimized code. Each process keeps a copy of the map, but ' +
-    'storing an entry is a small part of the cost.',
+    'Each process keeps a copy of the map, and storing the entry there explains about half of the gap. The rest is ' +
+    'relaying it and notifying listeners. Matching Redis would mean giving up the copy.',
 }
 
 export const initialSync: Note = {
@@ -141,6 +142,15 @@ export const calls: Note = {
     'event loop iteration into a single socket write, whereas Moleculer writes each call separately. Batching only ' +
     'helps at high concurrency.',
   tradeOff: 'Calls can be canceled, and workers can limit their concurrency.',
+}
+
+export const largeCalls: Note = {
+  topic: 'messaging',
+  title: 'Large calls',
+  setup:
+    'One call is in flight at a time, and the worker returns its input, which is ASCII text. The time includes garbage ' +
+    "collection on all threads. Moleculer's `maxPacketSize` is raised from its default of 1 MiB.",
+  tradeOff: 'Telepathine sends a large value in fragments, so that small calls can overtake it.',
 }
 
 export const directory: Note = {
@@ -293,7 +303,8 @@ export const crash: Note = {
     "kernel's teardown of the process.",
   tradeOff:
     'Telepathine confirms a crash by trying to reconnect, instead of relying on a broken connection. That explains ' +
-    'a small part of the gap, and the rest is overhead.',
+    'much of the gap: a bare Node.js program that only makes this attempt is already slower than Moleculer. Skipping ' +
+    'it would report a live peer as dead whenever a connection breaks.',
 }
 
 export const frozenProcess: Note = {
