@@ -75,7 +75,8 @@ export class CounterTotals {
   #sum(table: Table): ExactSum {
     const offsets = this.#offsets.get(table)
     const sum = new ExactSum().add(0)
-    for (const row of table.rows()) if (offsets === undefined || !isOffsetRow(table, row)) sum.add(shareAt(table, row))
+    for (const row of table.valueRows())
+      if (offsets === undefined || !isOffsetRow(table, row)) sum.add(shareAt(table, row))
     if (offsets !== undefined) for (const amount of offsets.values()) sum.add(amount)
     return sum
   }

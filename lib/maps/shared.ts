@@ -142,10 +142,7 @@ export class SharedRegistry implements PeerObserver {
     return this.#store.known('M', name) !== undefined
   }
 
-  /**
-   * Yields each key in a map, and undefined for each tombstone (see `Table.walkKeys`). Yields nothing if the map
-   * doesn't exist.
-   */
+  /** Yields each key in a map (see `Table.walkKeys`), or nothing if the map doesn't exist. */
   mapKeys(name: string): Iterable<string | undefined> {
     return this.#store.known('M', name)?.walkKeys(this.tables.peer.clock.now()) ?? []
   }

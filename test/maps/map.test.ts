@@ -1,6 +1,9 @@
 import { once } from 'node:events'
 import t from 'tap'
+import { Column } from '../../lib/gossip/state/columns.js'
 import type { SharedChange, SharedMap, Telepathine } from '../../lib/index.js'
+import { SharedRegistry } from '../../lib/maps/shared.js'
+import { getPeerPort } from '../../lib/peer/port.js'
 import { Simulation } from '../../simulation/index.js'
 import { World } from '../fixtures/world.js'
 
@@ -321,3 +324,39 @@ t.test('a map keeps its contents after stop(), and emits the changes it missed a
   t.strictSame(changes, [['goes', undefined]])
   await world.stop()
 })
+
+const survivors: Readonly<Record<string, (n: number) => boolean>> = {
+  first: (n) => n < 5,
+  last: (n) => n >= 4_995,
+  scattered: (n) => n % 1_000 === 500,
+}
+
+for (const [which, survives] of Object.entries(survivors)) {
+  t.test(`listing and clearing a map skip its deleted and expired keys, if the ${which} keys remain`, async (t) => {
+    const world = new World(1)
+    const [peer] = (await world.cluster(1)) as [Telepathine]
+    const map = peer.map<number>('orders')
+    const shared = getPeerPort(peer).getInstance(SharedRegistry) as SharedRegistry
+    const all = Array.from({ length: 5_000 }, (_, n) => n)
+    const expiresAt = shared.tables.toUnixTime(shared.tables.peer.clock.now() + 100)
+    for (const n of all) map.set(`${n}`, n, survives(n) || n % 2 === 0 ? undefined : expiresAt)
+    for (const n of all.toReversed()) if (!survives(n) && n % 2 === 0) map.delete(`${n}`)
+    await world.run(1_000)
+
+    const values = all.filter(survives)
+    const keys = values.map(String)
+    const cellReads = t.capture(Column.prototype, 'at', Reflect.get(Column.prototype, 'at'))
+    for (const [list, expected] of [
+      [() => [...map.keys()], keys],
+      [() => [...map.values()], values],
+      [() => [...map], values.map((n) => [`${n}`, n])],
+      [() => [...shared.mapKeys('orders')], keys],
+      [() => map.clear(), undefined],
+      [() => [map.size, ...map], [0]],
+    ] as const) {
+      t.strictSame(list(), expected)
+      const reads = cellReads().length
+      t.ok(reads < 1_000, `${String(list)} reads ${reads} cells`)
+    }
+  })
+}

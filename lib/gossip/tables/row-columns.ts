@@ -3,6 +3,7 @@ import type { Timer } from '../state/expiry.js'
 import type { RowOwner } from '../state/key-index.js'
 import { RowTimers } from '../state/row-timers.js'
 import { ValueHeap } from '../state/value-heap.js'
+import { RowSet } from './row-set.js'
 
 /**
  * The layout of a table row's cells: the hash of its key, the hash of its write (`fingerprint`), and `kind`, which is
@@ -14,6 +15,8 @@ export const cell = { keyHash: 0, fingerprint: 1, kind: 2, count: 3 } as const
 export class RowColumns implements RowOwner {
   readonly heap: ValueHeap
   readonly cells = new Column(3 * cell.count)
+  /** The rows that have a value, so that listing them doesn't scan the tombstones. */
+  readonly valueRows = new RowSet()
   /** The deadline of each row, or 0 if it never expires. Like `timers`, it is created on first use. */
   deadlines: FloatColumn | undefined
   /**
@@ -46,12 +49,14 @@ export class RowColumns implements RowOwner {
     for (let i = 0; i < cell.count; i++) this.cells.set(cell.count * to + i, source.cells.at(cell.count * from + i))
     if (source === this) this.heap.moveRow(from, to)
     else this.heap.moveFrom(source.heap, from, to)
+    if (source.valueRows.delete(from)) this.valueRows.add(to)
     const deadline = source.deadlines?.at(from) ?? 0
     if (deadline !== 0) this.setDeadline(to, deadline, source.clearDeadline(from))
   }
 
   truncateRows(count: number): void {
     this.cells.truncate(cell.count * count)
+    this.valueRows.truncate(count)
     this.deadlines?.truncate(count)
     this.heap.truncateRows(count)
     this.timers?.truncate(count)

@@ -59,6 +59,7 @@ t.test('a table behaves like a Map, including iteration and TTLs, when its stora
     pageBits: 4,
   })
   const kinds = ['set', 'set', 'set', 'lease', 'delete', 'delete', 'pass', 'slice', 'begin', 'walk', 'next', 'next']
+  kinds.push('keys', 'next')
   const step = fc.tuple(fc.constantFrom(...kinds), fc.nat(2), fc.nat(7), fc.nat(255))
   const periodMs = 20_000
   const before = { ...thresholdHits }
@@ -98,8 +99,14 @@ t.test('a table behaves like a Map, including iteration and TTLs, when its stora
           const keys = table.walkKeys(0)[Symbol.iterator]()
           const present = (function* () {
             for (const entry of Array.from(map.values())) {
-              if (map.get(entry.key) === entry) yield entry.value === undefined ? undefined : entry.key
+              if (map.get(entry.key) === entry && entry.value !== undefined) yield entry.key
             }
+          })()
+          iterations.push([() => keys.next(), () => present.next()])
+        } else if (what === 'keys') {
+          const keys = table.keys(0)
+          const present = (function* () {
+            for (const entry of map.values()) if (entry.value !== undefined) yield entry.key
           })()
           iterations.push([() => keys.next(), () => present.next()])
         } else if (iterations.length > 0) {
@@ -112,6 +119,10 @@ t.test('a table behaves like a Map, including iteration and TTLs, when its stora
           assert.deepEqual(
             entriesOf(each.table),
             Array.from(each.map.values(), (entry) => [entry.key, entry.value]),
+          )
+          assert.deepEqual(
+            [...each.table.keys(0)],
+            [...each.map.values()].filter((entry) => entry.value !== undefined).map((entry) => entry.key),
           )
           assert.equal(each.table.get(key, bench.now)?.record.at(-1), each.map.get(key)?.value)
         }
