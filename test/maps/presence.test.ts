@@ -139,3 +139,20 @@ t.test("after a partition, a peer's entries reflect the changes that it made whi
     t.strictSame([...here.list().keys()].sort(), [...there.list().keys()].sort())
   }
 })
+
+t.test('list() and get() return copies, which later changes and other callers do not affect', async (t) => {
+  const [peer] = (await new World(1).cluster(1)) as [Telepathine]
+  const users = peer.presence<number>('users')
+  const metaOf = (list: ReturnType<typeof users.list>) =>
+    Array.from(list, ([name, entries]) => [name, ...entries.map(({ meta }) => meta)].join(' '))
+  const untrack = users.track('anna', 1)
+  users.track('ben', 2)
+  const [kept, changed] = [users.list(), users.list()]
+  for (const entries of [changed.get('anna'), users.get('ben')]) (entries as unknown[]).pop()
+  changed.clear()
+  t.strictSame(metaOf(users.list()), ['anna 1', 'ben 2'])
+  untrack()
+  users.track('ben', 3)
+  t.strictSame(metaOf(users.list()), ['ben 2 3'])
+  t.strictSame(metaOf(kept), ['anna 1', 'ben 2'])
+})
