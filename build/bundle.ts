@@ -47,29 +47,54 @@ const embedDashboardPlugin: Plugin = {
   },
 }
 
+/**
+ * Makes the CLI load Commander and Node.js's built-in modules with `require`, which shortens its startup by a tenth.
+ * `import` would scan Commander for exports, and initialize the parts of `node:fs` that are otherwise loaded on demand.
+ * The CLI also skips `#packages`, which loads a peer's dependencies. The library can do neither, because users' tools
+ * process it. No lines move, so the source map stays valid.
+ */
+const cliStartupPlugin: Plugin = {
+  name: 'cli-startup',
+  renderChunk(code, { fileName }) {
+    if (!Object.values(manifest.bin).includes(`dist/${fileName}`)) return null
+    const load = `process.getBuiltinModule('node:module').createRequire(import.meta.url)`
+    const rewritten = code
+      .replace('import { resolveImport } from "#packages"', 'const resolveImport = (name) => import.meta.resolve(name)')
+      .replaceAll(
+        /^import (\{.*\}) from ("(?:node:.+|commander)")/gm,
+        (_, names: string, source: string) => `const ${names.replaceAll(' as ', ': ')} = ${load}(${source})`,
+      )
+    return { code: rewritten, map: null }
+  },
+}
+
 const bundle = await rolldown({
   cwd: root,
   input: Object.fromEntries(entries.map((entry) => [entry, `./${entry}.ts`])),
   platform: 'node',
   transform: { target: 'node20.19', ...withoutImportMeta },
   resolve: { symlinks: false },
-  plugins: [embedDashboardPlugin, dependenciesPlugin],
+  plugins: [embedDashboardPlugin, dependenciesPlugin, cliStartupPlugin],
   logLevel: 'warn',
 })
 /**
  * Matches the modules that both a queue's worker thread and a peer use. They get their own chunk, because otherwise the
  * thread would load the whole peer chunk to use one of them.
  */
-const queueThreadModulePattern = new RegExp(
-  String.raw`[\\/](${[
-    'common/(errors|debug|thrown|async/(retry|timers|wait)|pure/bounded|time/clock)',
-    'lib/common/(arguments|disk/(stored|durable-file))',
-    'queue/(attempts|capabilities|predecessors)',
-    'msgpackr/(index|pack|unpack)',
-  ]
-    .join('|')
-    .replaceAll('/', String.raw`[\\/]`)})\.[jt]s$`,
-)
+const queueThreadModulePattern = matchModules([
+  'common/(debug|async/(retry|timers|wait)|pure/bounded|time/clock)',
+  'lib/common/disk/(stored|durable-file)',
+  'queue/(attempts|capabilities|predecessors)',
+  'msgpackr/(index|pack|unpack)',
+])
+/**
+ * Matches the modules that the CLI uses to check its arguments and report errors. They get their own chunk, so that a
+ * command that starts no peer loads no other part of the library.
+ */
+const validationModulePattern = matchModules([
+  'lib/common/(arguments|errors|escapes|options|runtime|thrown|disk/(paths|text-files|unwritable))',
+  'lib/queue/file-url',
+])
 
 const { output } = await bundle.write({
   dir: dist,
@@ -84,6 +109,7 @@ const { output } = await bundle.write({
   polyfillRequire: false,
   codeSplitting: {
     groups: [
+      { name: 'validation', test: validationModulePattern, priority: 4 },
       { name: 'basics', test: queueThreadModulePattern, priority: 3 },
       { name: 'peer', test: /[\\/]lib[\\/]index\.ts$/, priority: 2 },
       { name: 'work', test: /[\\/]lib[\\/]work[\\/]index\.ts$/, priority: 1 },
@@ -99,6 +125,11 @@ writeFileSync(join(dist, 'licenses.txt'), inlinedPackages.map(formatLicense).joi
 const versions = Object.fromEntries(inlinedPackages.map(({ name, version }) => [name, version]))
 if (!isDeepStrictEqual(versions, manifest.inlinedDependencies)) {
   throw new Error(`inlinedDependencies in package.json must name the copies in dist: ${JSON.stringify(versions)}`)
+}
+
+/** Returns a pattern for the modules whose paths, without their extensions, end with any of the given patterns. */
+function matchModules(patterns: readonly string[]): RegExp {
+  return new RegExp(`/(${patterns.join('|')})\\.[jt]s$`.replaceAll('/', String.raw`[\\/]`))
 }
 
 /** Lists all packages that have code in the bundle or in the dashboard. */

@@ -1,6 +1,9 @@
-import { readFileSync } from 'node:fs'
+import { cpSync, mkdirSync, readdirSync, readFileSync, statSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
+import { fileURLToPath } from 'node:url'
 import t, { type Test } from 'tap'
+import { Telepathine } from '../../lib/index.js'
+import { Dispatcher } from '../../lib/work/index.js'
 import { Script, projectRoot } from '../fixtures/script.js'
 
 async function telepathine(t: Test, ...args: string[]) {
@@ -51,5 +54,43 @@ t.test('errors redact the password of a URL that was passed in the wrong positio
     const { stderr } = await telepathine(t, ...args)
     t.match(stderr, shown)
     t.notMatch(stderr, 'secret')
+  }
+})
+
+t.test('in the built package, commands that start no peer load only the CLI and Commander', async (t) => {
+  const dir = t.testdir()
+  for (const name of ['build', 'lib', 'simulation', 'package.json', 'tsconfig.json'])
+    cpSync(join(projectRoot, name), join(dir, name), { recursive: true })
+  symlinkSync(join(projectRoot, 'node_modules'), join(dir, 'node_modules'), 'junction')
+  mkdirSync(join(dir, 'dist/dashboard'), { recursive: true })
+  const build = new Script(t, join(dir, 'build/bundle.ts'))
+  t.equal(await build.ended, 0, build.stderr)
+
+  const peer = await new Telepathine(0, [], { http: true }).start().joined()
+  t.teardown(() => peer.stop())
+  peer.set('mode', 'day')
+  new Dispatcher(peer).serve('echo', (input) => input)
+  for (const [output, ...args] of [
+    [/^\d+\.\d+/, '--version'],
+    [/^Usage: /, '--help'],
+    [/^day\n$/, 'get', peer.name, 'mode'],
+    [/^hello\n$/, 'send', peer.name, 'echo', 'hello', '--job'],
+  ] as const) {
+    // A coverage report lists every script that was loaded, whether by `import` or by `require`.
+    const reports = join(dir, 'coverage', args[0])
+    const script = new Script(t, join(dir, 'dist/lib/cli/main.js'), args, { NODE_V8_COVERAGE: reports }, [], [])
+    t.equal(await script.ended, 0, script.stderr)
+    t.match(script.stdout, output)
+    const urls = readdirSync(reports)
+      .flatMap(
+        (name) => (JSON.parse(readFileSync(join(reports, name), 'utf8')) as { result: { url: string }[] }).result,
+      )
+      .map(({ url }) => url)
+      .filter((url) => url.startsWith('file:'))
+    const packages = urls.flatMap((url) => /.*\/node_modules\/([^/]+)/.exec(url)?.[1] ?? [])
+    t.strictSame([...new Set(packages)], ['commander'])
+    const own = urls.filter((url) => url.includes('/dist/lib/'))
+    const bytes = own.reduce((sum, url) => sum + statSync(fileURLToPath(url)).size, 0)
+    t.ok(bytes > 0 && bytes < 200_000, `${args[0]} loads ${bytes} bytes: ${own.join(', ')}`)
   }
 })

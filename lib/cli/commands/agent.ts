@@ -1,5 +1,4 @@
 import type { Command } from 'commander'
-import { deferred } from '../../common/async/wait.js'
 import { toLiteralPath } from '../../common/disk/paths.js'
 import { addJoinOptions, joinCluster, type JoinOptions } from '../nanite/join.js'
 import { integerInRange, collectRepeatedOption } from '../common/arguments.js'
@@ -38,9 +37,10 @@ export function agent(program: Command): void {
 async function runAgent(dir: string, options: Options): Promise<void> {
   setOutputRole('log')
   const { requested, forced } = listenForSignals()
-  const [{ Agent }, { loadActors }] = await Promise.all([
+  const [{ Agent }, { loadActors }, { deferred }] = await Promise.all([
     import('../../nanite/index.js'),
     import('../nanite/load-actors.js'),
+    import('../../common/async/wait.js'),
   ])
   const started = deferred()
   const peer = await joinCluster(options, requested, started.promise)
