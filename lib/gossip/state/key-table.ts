@@ -7,6 +7,7 @@ import { Entry, Kind } from './entry.js'
 import type { Expiry, Timer, TimerOwner } from './expiry.js'
 import { KeyIndex, type RowOwner } from './key-index.js'
 import { RowLog } from './row-log.js'
+import { RowSet } from './row-set.js'
 import { RowTimers } from './row-timers.js'
 import { ValueHeap } from './value-heap.js'
 
@@ -26,6 +27,8 @@ export class KeyTable implements RowOwner {
    * For each row, the entry's position in `#log` and its kind (value or tombstone), packed as `2 * position + kind`.
    */
   readonly #positionsAndKinds = new Column(8)
+  /** The rows that aren't tombstones. */
+  readonly #valueRows = new RowSet()
   readonly #timers = new RowTimers()
   readonly #log = new RowLog((row, position) =>
     this.#positionsAndKinds.set(row, 2 * position + (this.#positionsAndKinds.at(row) & 1)),
@@ -66,7 +69,7 @@ export class KeyTable implements RowOwner {
    */
   keys(now: number, prefix: string): string[] {
     const keys: string[] = []
-    for (let row = 0; row < this.#index.rowCount; row++) {
+    for (let row = this.#valueRows.firstFrom(0); row >= 0; row = this.#valueRows.firstFrom(row + 1)) {
       const key = this.#index.hasPrefix(row, prefix) ? this.#getVisibleKey(row, now) : undefined
       if (key !== undefined) keys.push(key)
     }
@@ -74,16 +77,16 @@ export class KeyTable implements RowOwner {
   }
 
   /**
-   * Yields each key that has a value, except the metadata and capabilities, and undefined for every other entry. Skips
-   * keys that are added during iteration.
+   * Yields each key that has a value, except the metadata and capabilities. Yields undefined for those, and for an
+   * expired value whose timer hasn't fired yet. Skips keys that are added during iteration.
    */
   *walkKeys(now: number): Iterable<string | undefined> {
-    for (const row of this.#index.rows({ includeAdded: false })) yield this.#getVisibleKey(row, now)
+    for (const row of this.#index.rows({ includeAdded: false, only: () => this.#valueRows }))
+      yield this.#getVisibleKey(row, now)
   }
 
   #getVisibleKey(row: number, now: number): string | undefined {
-    if ((this.#positionsAndKinds.at(row) & 1) !== Kind.set || (this.#timers.at(row)?.deadline ?? Infinity) <= now)
-      return undefined
+    if ((this.#timers.at(row)?.deadline ?? Infinity) <= now) return undefined
     const key = this.#index.keyAt(row)
     return isInitialEntryKey(key) ? undefined : key
   }
@@ -134,6 +137,8 @@ export class KeyTable implements RowOwner {
     const row = this.#index.add(entry.key)
     if (size === this.#index.size) this.#releaseRow(row)
     this.#positionsAndKinds.set(row, 2 * this.#log.append(row, entry.version) + entry.kind)
+    if (entry.kind === Kind.set) this.#valueRows.add(row)
+    else this.#valueRows.delete(row)
     if (entry.deadline !== Infinity) this.#timers.put(this.#expiry.add(this.#owner, entry.deadline, row))
     this.#heap.put(row, source, start, end)
     this.#heap.pointToValue(entry, row)
@@ -156,6 +161,7 @@ export class KeyTable implements RowOwner {
   makeTombstone(entry: Entry): void {
     const row = this.#rowOf(entry.key)
     entry.kind = Kind.tombstone
+    this.#valueRows.delete(row)
     this.#positionsAndKinds.set(row, this.#positionsAndKinds.at(row) | Kind.tombstone)
   }
 
@@ -168,6 +174,7 @@ export class KeyTable implements RowOwner {
   delete({ key }: Entry): void {
     const row = this.#rowOf(key)
     this.#releaseRow(row)
+    this.#valueRows.delete(row)
     this.#index.delete(row)
     checkAfterChange(this)
   }
@@ -215,6 +222,7 @@ export class KeyTable implements RowOwner {
     this.#log.setRow(this.#positionsAndKinds.at(to) >>> 1, to)
     this.#heap.moveRow(from, to)
     this.#timers.move(from, to)
+    if (this.#valueRows.delete(from)) this.#valueRows.add(to)
   }
 
   truncateRows(count: number): void {
@@ -222,6 +230,7 @@ export class KeyTable implements RowOwner {
     this.#positionsAndKinds.truncate(count)
     this.#heap.truncateRows(count)
     this.#timers.truncate(count)
+    this.#valueRows.truncate(count)
   }
 
   /** Verifies the invariants in self-check mode; see `SelfChecking`. */
@@ -229,6 +238,8 @@ export class KeyTable implements RowOwner {
     const positions = this.#log.check(this.#index.size, (row, position) => {
       assert(this.#index.has(row), 'each entry of a log has a key')
       assert(this.#positionsAndKinds.at(row) >>> 1 === position, 'each row knows its position in the log')
+      const isValue = (this.#positionsAndKinds.at(row) & 1) === Kind.set
+      assert((this.#valueRows.firstFrom(row) === row) === isValue, 'a log knows which rows have values')
       assert((this.#timers.at(row)?.row ?? row) === row, 'each timer knows its row')
     })
     return positions + this.#index.check() + this.#heap.check(this.#index)

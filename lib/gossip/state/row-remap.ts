@@ -1,4 +1,5 @@
 import { Column } from './columns.js'
+import type { RowSet } from './row-set.js'
 
 /** Translates between old and new row numbers, so that an iterator can resume after rows have moved. */
 export interface RowMapping {
@@ -19,11 +20,21 @@ export interface NumberedRows {
   has(row: number): boolean
 }
 
+export interface IterateOptions {
+  /** Whether to yield the keys that are added during iteration. Default: true. */
+  readonly includeAdded?: boolean
+  /** Returns the rows to yield. The others cost nothing to skip. */
+  readonly only?: () => RowSet
+}
+
 /**
  * Yields all rows in order. As with a Map, keys can be added and deleted during iteration, and the owner can even
- * replace its index. Keys that are added during iteration are skipped if `includeAdded` is false.
+ * replace its index.
  */
-export function* iterateRows(owner: { readonly index: NumberedRows }, { includeAdded = true } = {}): Generator<number> {
+export function* iterateRows(
+  owner: { readonly index: NumberedRows },
+  { includeAdded = true, only }: IterateOptions = {},
+): Generator<number> {
   // `end` and `next` are old row numbers, from before any compaction in progress.
   let { remap, rowCount: end } = owner.index
   for (let next = 0; ; next++) {
@@ -32,7 +43,9 @@ export function* iterateRows(owner: { readonly index: NumberedRows }, { includeA
       end = remap.toNewRow(end)
     }
     const { index } = owner
-    const row = remap.toNewRow(next)
+    const from = remap.toNewRow(next)
+    const row = only === undefined ? from : only().firstFrom(index.firstRow + from) - index.firstRow
+    if (row < 0) return
     next = remap.toOldRow(row)
     if (next >= (includeAdded ? index.rowCount : end)) return
     if (index.has(index.firstRow + row)) yield index.firstRow + row

@@ -1,9 +1,9 @@
 import { Column, FloatColumn } from '../state/columns.js'
 import type { Timer } from '../state/expiry.js'
 import type { RowOwner } from '../state/key-index.js'
+import { RowSet } from '../state/row-set.js'
 import { RowTimers } from '../state/row-timers.js'
 import { ValueHeap } from '../state/value-heap.js'
-import { RowSet } from './row-set.js'
 
 /**
  * The layout of a table row's cells: the hash of its key, the hash of its write (`fingerprint`), and `kind`, which is

@@ -47,7 +47,9 @@ class Model {
 
   check(after: number, now: number): void {
     const all = [...this.map.keys()].map((key) => this.table.get(key) as Entry)
-    const listed = all.map(({ kind, key, deadline }) => (kind === Kind.set && deadline > now ? key : undefined))
+    const listed = all
+      .filter(({ kind }) => kind === Kind.set)
+      .map(({ key, deadline }) => (deadline > now ? key : undefined))
     assert.deepEqual([...this.table.walkKeys(now)], listed)
     assert.deepEqual(this.table.keys(now, ''), listed.filter(Boolean))
     assert.deepEqual(all.map(fieldsOf), [...this.map.values()])
@@ -112,4 +114,12 @@ long('entry versions stay correct in a table with 340,000 keys', async (t) => {
   for (let i = 1; i <= count; i++) table.put(new Entry(Kind.set, `k${i}`, i, Infinity), value, 0, 0)
   t.equal(table.get(`k${count}`)?.version, count)
   t.equal(table.after(count - 1)()?.key, `k${count}`)
+})
+
+t.test('listing keys visits no tombstones', async (t) => {
+  const model = new Model()
+  for (let i = 0; i < 5_000; i++) model.put(`key ${i}`, i % 2_000 === 1 ? 'value' : '', Infinity)
+  model.table.makeTombstone(model.table.get('key 2001') as Entry)
+  t.strictSame([...model.table.walkKeys(0)], ['key 1', 'key 4001'])
+  t.strictSame(model.table.keys(0, 'key'), ['key 1', 'key 4001'])
 })

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import fc from 'fast-check'
 import t from 'tap'
-import { RowSet } from '../../../lib/gossip/tables/row-set.js'
+import { RowSet } from '../../../lib/gossip/state/row-set.js'
 import { assertProperty } from '../../fixtures/holds.js'
 
 t.test('a row set behaves like a sorted set, including at the boundaries of its words and levels', async () => {
