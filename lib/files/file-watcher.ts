@@ -131,6 +131,11 @@ export class FileWatcher {
     return [...this.#tree.namesBelow(name)].filter((below) => this.#reportedStates.has(below))
   }
 
+  /** Returns a file's last reported size in bytes, or undefined if it was missing. */
+  sizeOf(name: string): number | undefined {
+    return this.#reportedStates.get(name)?.size
+  }
+
   /** The root's real path. When watching a single file, the root is the file's directory. */
   get root(): string {
     return this.#tree.realRoot

@@ -173,6 +173,23 @@ t.test('pauses under backpressure, and publishes the remaining files on close()'
   t.equal(peer.keys().length, 3)
 })
 
+for (const [kind, bytes, batch] of [
+  ['small files in batches', 10, 32],
+  ['large files one at a time', 70_000, 1],
+] as const) {
+  t.test(`publishes a backlog of ${kind}`, async (t) => {
+    const folder = await emptyFolder(t)
+    for (let n = 0; n < 70; n++) writeFileSync(join(folder, `${n}`), Buffer.alloc(bytes))
+    const peer = new Peers().add('a')
+    peer.isFull = true
+    const input = new FileInput(peer.peer, folder, { settleMS: 10 })
+    await until(() => peer.keys().length >= batch)
+    t.equal(peer.keys().length, batch, 'waits for a drain')
+    await input.close()
+    t.equal(peer.keys().length, 70)
+  })
+}
+
 t.test('close() stops watching, leaves the files published and is idempotent', async (t) => {
   const folder = await emptyFolder(t)
   await writeFile(join(folder, 'a'), 'a')

@@ -1,8 +1,9 @@
 import { chmod, mkdir, readdir, rename, rm, stat, symlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { useFakeTimers } from 'sinon'
+import { spy, stub, useFakeTimers } from 'sinon'
 import t, { type Test } from 'tap'
 import { FileOutput, type FileOutputOptions } from '../../lib/files/index.js'
+import { SharedDirectory } from '../../lib/files/shared-directory.js'
 import { until } from '../fixtures/until.js'
 import { emptyFolder, filesOf } from './fixtures/disk.js'
 import { Peers, type LocalPeer } from './fixtures/peers.js'
@@ -255,3 +256,60 @@ for (const [how, replace] of Object.entries(replacements)) {
     t.strictSame([await filesOf(folder), errors], [{ old: '1', 'sub/new': '2' }, []])
   })
 }
+
+const manyNames = Array.from({ length: 100 }, (_, n) => `sub/${n}`)
+
+t.test('writes a backlog of files concurrently, but removes them one at a time', async (t) => {
+  const { a, reader, output, folder } = await writing(t)
+  const most = { write: 0, remove: 0 }
+  for (const method of ['write', 'remove'] as const) {
+    let running = 0
+    const real = stub(SharedDirectory.prototype, method).callsFake(function (this: unknown, ...args: unknown[]) {
+      most[method] = Math.max(most[method], ++running)
+      return (Reflect.apply(real.wrappedMethod, this, args) as Promise<never>).finally(() => running--)
+    })
+    t.teardown(() => real.restore())
+  }
+  await output.close()
+  for (const name of manyNames) a.set(`file:${name}`, file(name))
+  const again = await new FileOutput(reader.peer, folder).ready()
+  t.strictSame(await filesOf(folder), Object.fromEntries(manyNames.map((name) => [name, name])))
+  await again.close()
+  for (const name of manyNames) a.set(`file:${name}`, { deleted: true, time: 2 })
+  await (await new FileOutput(reader.peer, folder).ready()).close()
+  t.strictSame(await filesOf(folder), {})
+  t.ok(most.write > 1, `${most.write} concurrent writes`)
+  t.equal(most.remove, 1)
+})
+
+t.test('concurrent writes share maxTotalSize after the directory was removed', async (t) => {
+  const { a, reader, output, folder, errors } = await writing(t, { maxTotalSize: 10 })
+  await rm(folder, { recursive: true })
+  for (const name of manyNames) a.set(`file:${name}`, file('x'))
+  // Announces all files in one turn, so that they form a backlog.
+  for (const name of manyNames) reader.emit('set', a.name, `file:${name}`)
+  await output.close()
+  t.equal(Object.keys(await filesOf(folder)).length, 10)
+  t.strictSame([...new Set(errors)], ['ERR_TOO_LARGE'])
+})
+
+t.test('rewrites a file that was written to the old directory while another write reopened it', async (t) => {
+  const { a, reader, folder, errors } = await writing(t)
+  await replacements['replaced by a symlink']!(folder)
+  const compare = stub(SharedDirectory.prototype, 'compare').callThrough()
+  compare.onFirstCall().resolves('same')
+  const write = stub(SharedDirectory.prototype, 'write').callThrough()
+  write.onFirstCall().callsFake(async () => (await until(() => write.callCount > 1), {}))
+  t.teardown(() => (compare.restore(), write.restore()))
+  for (const name of manyNames) a.own.set(`file:${name}`, { value: file('x'), expiresAt: undefined })
+  for (const name of manyNames) reader.emit('set', a.name, `file:${name}`)
+  await until(async () => Object.keys(await filesOf(folder)).length === manyNames.length)
+  t.strictSame(errors, [])
+})
+
+t.test('writes a received file without decoding a copy of its contents', async (t) => {
+  const write = spy(SharedDirectory.prototype, 'write')
+  t.teardown(() => write.restore())
+  await writing(t, {}, (a) => a.own.set('file:large', { value: file('x'.repeat(100_000)), expiresAt: undefined }))
+  t.ok(write.firstCall.args[1].byteOffset > 0, 'the contents are a view of the stored record')
+})
