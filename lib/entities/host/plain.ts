@@ -1,40 +1,61 @@
 /**
- * Copies, compares and freezes decoded values. For plain objects, arrays and primitives, this avoids using the codec.
+ * Copies, compares and freezes decoded values. For plain data, this is several times faster than using the codec. Plain
+ * data consists of primitives, plain objects, arrays, Maps, Sets, Dates, Buffers and Uint8Arrays.
  */
+import { types } from 'node:util'
 
 type Fields = Record<string, unknown>
 
 export function isPlainData(value: unknown): boolean {
   if (typeof value !== 'object' || value === null) return true
   if (Array.isArray(value)) return value.every(isPlainData)
-  return isPlainObject(value) && Object.values(value).every(isPlainData)
+  if (isPlainObject(value)) return Object.values(value).every(isPlainData)
+  if (value instanceof Map || value instanceof Set) return isPlainData([...value])
+  return types.isDate(value) || value instanceof Uint8Array
 }
 
 export function clonePlain(plain: unknown): unknown {
   if (typeof plain !== 'object' || plain === null) return plain
   if (Array.isArray(plain)) return plain.map(clonePlain)
+  // Most values are plain objects, which skip these checks.
+  if (plain.constructor !== Object) {
+    if (plain instanceof Map) return new Map(clonePlain([...plain]) as [unknown, unknown][])
+    if (plain instanceof Set) return new Set([...plain].map(clonePlain))
+    if (types.isDate(plain)) return new (plain.constructor as DateConstructor)(plain)
+    // A Buffer's own `slice` doesn't copy.
+    if (plain instanceof Uint8Array) return Uint8Array.prototype.slice.call(plain)
+  }
   const copy: Fields = { ...plain }
   for (const name in copy) if (typeof copy[name] === 'object') copy[name] = clonePlain(copy[name])
   return copy
 }
 
-/**
- * Whether `value` is deeply equal to `plain`, including the order of their keys. `plain` must contain only plain
- * objects, arrays and primitives.
- */
+/** Whether `value` is deeply equal to the plain data `plain`, including their classes and the order of their keys. */
 export function equalsPlain(plain: unknown, value: unknown): boolean {
   if (typeof plain !== 'object' || plain === null) return Object.is(plain, value)
   if (Array.isArray(plain)) {
-    return (
-      Array.isArray(value) && value.length === plain.length && plain.every((item, i) => equalsPlain(item, value[i]))
-    )
+    if (!Array.isArray(value) || value.length !== plain.length) return false
+    for (let i = 0; i < plain.length; i++) if (!equalsPlain(plain[i], value[i])) return false
+    return true
   }
-  if (typeof value !== 'object' || value === null || !isPlainObject(value)) return false
+  if (typeof value !== 'object' || value === null) return false
+  if (plain.constructor !== Object) {
+    if (plain instanceof Map) return isSameClass(plain, value) && equalsPlain([...plain], [...value])
+    if (plain instanceof Set) return isSameClass(plain, value) && equalsPlain([...plain], [...value])
+    if (types.isDate(plain)) return isSameClass(plain, value) && Object.is(plain.getTime(), value.getTime())
+    if (plain instanceof Uint8Array) return isSameClass(plain, value) && Buffer.compare(plain, value) === 0
+  }
+  if (!isPlainObject(value)) return false
   const names = Object.keys(value)
   let count = 0
   for (const name in plain)
     if (name !== names[count++] || !equalsPlain((plain as Fields)[name], value[name])) return false
   return count === names.length
+}
+
+/** A subclass doesn't count, because it may be encoded with its own `toJSON`. */
+function isSameClass<T extends object>(plain: T, value: object): value is T {
+  return Object.getPrototypeOf(plain) === Object.getPrototypeOf(value)
 }
 
 function isPlainObject(value: object): value is Fields {

@@ -1,5 +1,8 @@
 import { AsyncResource } from 'node:async_hooks'
+import { inspect } from 'node:util'
 import { compileFunction } from 'node:vm'
+import { Packr } from 'msgpackr/pack'
+import { spy } from 'sinon'
 import t from 'tap'
 import { defineEntity, Entities, type Entity } from '../../../lib/entities/index.js'
 import { Dispatcher } from '../../../lib/work/index.js'
@@ -54,6 +57,80 @@ t.test('every kind of state change is detected and stored, even after many reads
     changes[how](value)
     t.strictSame(Object.entries((await cluster.until(stub.get())) as object), Object.entries(value), how)
   }
+})
+
+function builtIns() {
+  return {
+    map: new Map([
+      [{ id: 1 }, [1]],
+      [{ id: 2 }, [2]],
+    ]),
+    set: new Set<unknown>([{ n: 1 }, 'x']),
+    at: new Date(5),
+    buffer: Buffer.from('ab'),
+    bytes: Uint8Array.of(1, 2),
+  }
+}
+
+const builtInChanges: Record<string, (state: ReturnType<typeof builtIns>) => unknown> = {
+  'Map key': ({ map }) => [...map.keys()][0]!.id++,
+  'Map value': ({ map }) => [...map.values()][1]!.push(3),
+  'Map size': ({ map }) => map.set({ id: 3 }, []),
+  'Map order': (state) => (state.map = new Map([...state.map].toReversed())),
+  'Map class': (state) => Object.assign(state, { map: [...state.map] }),
+  'Set item': ({ set }) => ([...set][0] as { n: number }).n++,
+  'Set size': ({ set }) => set.delete('x'),
+  'Set class': (state) => Object.assign(state, { set: [...state.set] }),
+  time: ({ at }) => at.setTime(6),
+  'Buffer contents': ({ buffer }) => buffer.fill(0),
+  'Buffer class': (state) => Object.assign(state, { buffer: new Uint8Array(state.buffer) }),
+  'Uint8Array contents': ({ bytes }) => bytes.reverse(),
+}
+
+/** Creates a cluster whose entities contain {@link builtIns}. `change` applies one of the {@link builtInChanges}. */
+function withBuiltIns() {
+  const define = () =>
+    defineEntity('built-ins', {
+      state: () => ({ ...builtIns(), padding: 'x'.repeat(10_000), n: 0 }),
+      methods: {
+        read: (entity) => entity.state.n,
+        add: (entity) => ++entity.state.n,
+        get: ({ state: { padding: _, n: __, ...rest } }) => rest,
+        change(entity, how: string, fails = false) {
+          builtInChanges[how]!(entity.state)
+          if (fails) throw new Error('failed')
+        },
+      },
+    })
+  return Cluster.of(define, { peers: 1 })
+}
+
+t.test('a change to a Map, Set, Date or Buffer after many reads is stored only if the method succeeds', async (t) => {
+  const cluster = await withBuiltIns()
+  for (const [how, change] of Object.entries(builtInChanges)) {
+    const stub = cluster.at(0).get(how)
+    const expected = builtIns()
+    await cluster.until(Promise.all([stub.read(), stub.read()]))
+    // The first of these calls fills the cache, and the second gets a copy of it.
+    for (let i = 0; i < 2; i++) await cluster.failure(stub.change(how, true))
+    t.equal(inspect(await cluster.until(stub.get()), { depth: 9 }), inspect(expected, { depth: 9 }), `${how}: failed`)
+    await cluster.until(stub.change(how))
+    change(expected)
+    t.equal(inspect(await cluster.until(stub.get()), { depth: 9 }), inspect(expected, { depth: 9 }), how)
+  }
+})
+
+t.test('reads do not encode the state, and decode it only once after each change', async (t) => {
+  const cluster = await withBuiltIns()
+  const stub = cluster.at(0).get('a')
+  const readFourTimes = () => cluster.until(Promise.all([stub.read(), stub.read(), stub.read(), stub.read()]))
+  await readFourTimes()
+  await cluster.until(stub.add())
+  const [decode, check] = [spy(Packr.prototype, 'unpack'), spy(String.prototype, 'isWellFormed')]
+  t.teardown(() => (decode.restore(), check.restore()))
+  t.strictSame(await readFourTimes(), [1, 1, 1, 1])
+  t.equal(decode.args.filter(([bytes]) => bytes.length > 10_000).length, 1, 'decoded')
+  t.equal(check.thisValues.filter((text: string) => text.length === 10_000).length, 0, 'encoded')
 })
 
 t.test('a call that does not change the state succeeds without accessing the queue', async (t) => {
