@@ -2,7 +2,6 @@
  * Copies, compares and freezes decoded values. For plain data, this is several times faster than using the codec. Plain
  * data consists of primitives, plain objects, arrays, Maps, Sets, Dates, Buffers and Uint8Arrays.
  */
-import { types } from 'node:util'
 
 type Fields = Record<string, unknown>
 
@@ -11,7 +10,7 @@ export function isPlainData(value: unknown): boolean {
   if (Array.isArray(value)) return value.every(isPlainData)
   if (isPlainObject(value)) return Object.values(value).every(isPlainData)
   if (value instanceof Map || value instanceof Set) return isPlainData([...value])
-  return types.isDate(value) || value instanceof Uint8Array
+  return value instanceof Date || value instanceof Uint8Array
 }
 
 export function clonePlain(plain: unknown): unknown {
@@ -21,7 +20,7 @@ export function clonePlain(plain: unknown): unknown {
   if (plain.constructor !== Object) {
     if (plain instanceof Map) return new Map(clonePlain([...plain]) as [unknown, unknown][])
     if (plain instanceof Set) return new Set([...plain].map(clonePlain))
-    if (types.isDate(plain)) return new (plain.constructor as DateConstructor)(plain)
+    if (plain instanceof Date) return new Date(plain)
     // A Buffer's own `slice` doesn't copy.
     if (plain instanceof Uint8Array) return Uint8Array.prototype.slice.call(plain)
   }
@@ -42,7 +41,7 @@ export function equalsPlain(plain: unknown, value: unknown): boolean {
   if (plain.constructor !== Object) {
     if (plain instanceof Map) return isSameClass(plain, value) && equalsPlain([...plain], [...value])
     if (plain instanceof Set) return isSameClass(plain, value) && equalsPlain([...plain], [...value])
-    if (types.isDate(plain)) return isSameClass(plain, value) && Object.is(plain.getTime(), value.getTime())
+    if (plain instanceof Date) return isSameClass(plain, value) && Object.is(plain.getTime(), value.getTime())
     if (plain instanceof Uint8Array) return isSameClass(plain, value) && Buffer.compare(plain, value) === 0
   }
   if (!isPlainObject(value)) return false
