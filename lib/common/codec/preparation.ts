@@ -119,6 +119,8 @@ class ValuePreparer {
 
   #prepareCompound(given: object, depth: number): unknown {
     if (Array.isArray(given)) return this.#prepareArray(given, depth)
+    if (Object.getPrototypeOf(given) === Object.prototype && !('toJSON' in given))
+      return this.#prepareObject(given, depth)
     const value = (given as unknown) instanceof Object ? given : (toLocalRealm(given) ?? given)
     if (value instanceof Map) return new MapEntries(this.#prepareArray([...value], depth + 1))
     const isBuiltIn =
@@ -225,6 +227,9 @@ class ValuePreparer {
   }
 
   #prepareChild(place: string | number, value: unknown, depth: number): unknown {
+    // Most values are of these types, which need no path because they are always supported.
+    if (typeof value === 'string' || typeof value === 'number' || typeof value === 'boolean')
+      return this.prepare(value, depth)
     this.#path.push(place)
     const prepared = this.prepare(value, depth)
     this.#path.pop()
