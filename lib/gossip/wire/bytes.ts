@@ -79,7 +79,8 @@ export class Writer {
   #reserve(count: number): Uint8Array {
     const needed = this.#length + count
     if (needed > this.#bytes.length) {
-      const grown = new Uint8Array(Math.max(needed, this.#bytes.length * 2))
+      // Leave a little room after a large value, so that the fields that follow it don't double the buffer.
+      const grown = new Uint8Array(Math.max(needed + (needed >> 6), this.#bytes.length * 2))
       grown.set(this.#bytes.subarray(0, this.#length))
       this.#bytes = grown
     }
@@ -171,8 +172,9 @@ export class Writer {
     this.#length = writeText(text, bytes, this.#length)
   }
 
-  /** Returns a copy of the bytes and empties the writer. */
+  /** Returns the bytes, which are safe to keep, and empties the writer. */
   take(): Uint8Array {
+    if (this.#length > thresholds.maxReusedBufferBytes) return this.detach()
     // Unlike `slice`, this does not fill the new memory with zeros first.
     const taken = new Uint8Array(this.#bytes.subarray(0, this.#length))
     this.#length = 0

@@ -8,7 +8,7 @@ import t from 'tap'
 import { dependenciesPlugin } from '../../../build/plugins.js'
 import { asTransientBytes } from '../../../lib/common/pure/borrowed.js'
 import { TelepathineError } from '../../../lib/common/errors.js'
-import { decodeValue, encodeValue } from '../../../lib/common/codec/values.js'
+import { decodeValue, encodeValue, toOwnedBytes } from '../../../lib/common/codec/values.js'
 import { overrideChecks } from '../../fixtures/checks.js'
 import { assertProperty } from '../../fixtures/holds.js'
 import { projectRoot } from '../../fixtures/script.js'
@@ -282,4 +282,12 @@ t.test('an error keeps its built-in class, its name, its message and its cause',
   ]) {
     t.strictSame(fieldsOf(roundTrip(error) as Error), fieldsOf(error), error.name)
   }
+})
+
+t.test('the encoder reuses its buffer for large values, and owned bytes do not retain it', async (t) => {
+  overrideChecks(t, false)
+  const text = 'x'.repeat(3e6)
+  const [first, second] = [1, 2].map(() => asTransientBytes(encodeValue(text, 1e7)))
+  t.ok(first?.buffer === second?.buffer)
+  t.equal(toOwnedBytes(encodeValue(text, 1e7)).buffer.byteLength, 3e6 + 5)
 })

@@ -222,3 +222,13 @@ t.test('copyBytes() copies short and long ranges', async () => {
     }),
   )
 })
+
+t.test('a large message is taken without being copied or doubled, and survives the next message', async (t) => {
+  const writer = new Writer()
+  writer.text('x'.repeat(1e6))
+  writer.u8(7)
+  const large = writer.take()
+  writer.text('y'.repeat(1e6))
+  t.ok(large.buffer.byteLength > large.length && large.buffer.byteLength < 1.1e6)
+  t.strictSame([large[500_000], large.at(-1)], ['x'.charCodeAt(0), 7])
+})
