@@ -227,6 +227,26 @@ t.test('a stream sends several 64 KiB chunks per round trip', async (t) => {
   t.ok(tookMs / 20 < sizes.length / 3, `${tookMs / 20} round trips`)
 })
 
+t.test('a handler stays within the flow control window of a reader that has paused', async (t) => {
+  const crew = await Crew.of(2, { latencyMs: [10, 10] })
+  const [caller, worker] = [crew.work(0), crew.work(1)]
+  let produced = 0
+  worker.serve('chunks', async function* (size: number) {
+    for (produced = 1; ; produced++) yield Buffer.alloc(size)
+  })
+  await crew.sim.run(500)
+  for (const [size, ahead] of [
+    [65_536, 5],
+    [1e6, 2],
+  ]) {
+    const chunks = caller.stream('chunks', size)[Symbol.asyncIterator]()
+    for (let read = 0; read < 10; read++) await crew.settles(chunks.next())
+    await crew.sim.run(2_000)
+    t.ok(produced - 10 <= ahead, `${produced - 10} chunks of ${size} bytes ahead`)
+    await crew.settles(chunks.return())
+  }
+})
+
 t.test('chunks of mixed sizes arrive intact and in order if connections keep breaking', async (t) => {
   for (let seed = 1; seed <= 10; seed++) {
     const random = seededRandom(seed)
