@@ -92,7 +92,6 @@ const starters: Starters<Metric> = {
 }
 
 const textSizes = { '1kB': 1e3, '10kB': 1e4, '100kB': 1e5, '1MB': 1e6, '8MB': 8e6 }
-type TextSize = keyof typeof textSizes
 
 interface TextCaller {
   call(command: 'echoText', bytes: number, count: number): Promise<void>
@@ -100,21 +99,17 @@ interface TextCaller {
   end(): Promise<void>
 }
 
-/** Measures the CPU time per call of both processes, in milliseconds, for each size of text. */
-function createSizeContender(pair: readonly TextCaller[]): Contender<TextSize> {
+/** Measures the CPU time per call of both processes, in milliseconds. */
+function createTextContender(pair: readonly TextCaller[], bytes: number): Contender<'cpu'> {
+  const count = Math.ceil(Math.min(5_000, 5e7 / bytes) / (args.quick ? 10 : 1))
   const cpuMs = async (): Promise<number> =>
     (await Promise.all(pair.map((child) => child.call('usage')))).reduce((sum, usage) => sum + usage.cpuMs, 0)
-  const measureSizes = async (): Promise<RoundResults<TextSize>> => {
-    const results: RoundResults<TextSize> = {}
-    for (const [size, bytes] of Object.entries(textSizes)) {
-      const count = Math.ceil(Math.min(5_000, 5e7 / bytes) / (args.quick ? 10 : 1))
-      const before = await cpuMs()
-      await pair[0]?.call('echoText', bytes, count)
-      results[size as TextSize] = ((await cpuMs()) - before) / count
-    }
-    return results
+  const measureCalls = async (): Promise<RoundResults<'cpu'>> => {
+    const before = await cpuMs()
+    await pair[0]?.call('echoText', bytes, count)
+    return { cpu: ((await cpuMs()) - before) / count }
   }
-  return { measure: measureSizes, processes: pair }
+  return { measure: measureCalls, processes: pair }
 }
 
 /** Measures p99 latency at 70% load with four workers, one of which is five times slower than the others. */
@@ -193,13 +188,14 @@ if (args.runsPart('speed')) {
   )
 }
 if (args.runsPart('sizes')) {
-  const sizeStarters: Starters<TextSize> = {
-    ours: async () => createSizeContender(await startCluster([0])),
-    moleculerTcp: async () => createSizeContender(await startMoleculer({ tcp: await freePorts(2) })),
-  }
-  const columns = await runInterleaved(args, sizeStarters, { rounds: args.repetitions ?? 7, warmUps: 2 })
-  for (const id of Object.keys(textSizes) as TextSize[]) {
-    metricResults.push({ id, name: `CPU time of a call with ${id} of text`, unit: 'ms', ...columns(id) })
+  // Each size gets new processes, so that it doesn't inherit the heap of another size.
+  for (const [id, bytes] of Object.entries(textSizes)) {
+    const textStarters: Starters<'cpu'> = {
+      ours: async () => createTextContender(await startCluster([0]), bytes),
+      moleculerTcp: async () => createTextContender(await startMoleculer({ tcp: await freePorts(2) }), bytes),
+    }
+    const columns = await runInterleaved(args, textStarters, { rounds: args.repetitions ?? 7, warmUps: 2 })
+    metricResults.push({ id, name: `CPU time of a call with ${id} of text`, unit: 'ms', ...columns('cpu') })
   }
 }
 const shouldRun = (part: string): boolean => args.runsPart(part) && args.includesSystem('ours')
