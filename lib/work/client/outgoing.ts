@@ -90,10 +90,6 @@ export class OutgoingCall implements DeadlineItem, AttemptHistory, RoutedCall {
    * - `behind`: Earlier output was lost. This state lasts until the lost output has been resent.
    */
   outputOrder: 'next' | 'repeated' | 'behind' = 'next'
-  /** The tag that the fragments of the stream's next output may carry. */
-  outputTag = 0
-  /** Whether the worker has been sent the `pipeline` message. */
-  allowsPipelining = false
   busyRetries = 0
   reroutes = 0
   lostAttempts = 0

@@ -37,12 +37,8 @@ function handleCallerMessage({ port, server }: MessageReceivers, session: Sessio
       if (end - at === 4) session.incoming.get(serial)?.addCredit(readU32(frame, at))
       return end - at === 4
     case MessageKind.outputAck:
-      if (end - at !== 4) return false
-      session.fragments.handleAck(MessageKind.outputFragment, serial, frame.readUIntBE(at + 1, 3), frame[at])
-      return true
-    case MessageKind.pipeline:
-      session.incoming.get(serial)?.allowPipelining()
-      return at === end
+      if (end - at === 4) session.fragments.handleAck(MessageKind.outputFragment, serial, readU32(frame, at))
+      return end - at === 4
     case MessageKind.verifyRunning:
       server.rejectUnknownCalls(session, readSerials(frame, at, end))
       return true

@@ -2,7 +2,7 @@ import t from 'tap'
 import { pick, seededRandom } from '../../../lib/common/pure/random.js'
 import type { Clock } from '../../../lib/common/time/clock.js'
 import { MessageKind } from '../../../lib/work/wire/frame.js'
-import { FragmentReceiver, FragmentSender, fragmentTag } from '../../../lib/work/wire/fragments.js'
+import { FragmentReceiver, FragmentSender } from '../../../lib/work/wire/fragments.js'
 import { Crew } from '../fixtures/crew.js'
 
 const { inputFragment, outputFragment } = MessageKind
@@ -11,14 +11,14 @@ interface Sent {
   kind: number
   serial: number
   offset: number
-  flags: number
+  isLast: boolean
   bytes: Uint8Array
 }
 
 function recordingSender(now = () => 0) {
   const sent: Sent[] = []
-  const sender = new FragmentSender({ now }, (kind, serial, offset, flags, bytes) => {
-    sent.push({ kind, serial, offset, flags, bytes })
+  const sender = new FragmentSender({ now }, (kind, serial, offset, isLast, bytes) => {
+    sent.push({ kind, serial, offset, isLast, bytes })
   })
   return { sender, sent }
 }
@@ -38,8 +38,8 @@ t.test('a large value is sent in fragments and reassembled', async (t) => {
   let isSent = false
   const large = value(500_000)
   sender.add(inputFragment, 1, large, () => (isSent = true))
-  for (const { offset, flags, bytes } of sent) {
-    t.ok(receiver.append(offset, flags, bytes))
+  for (const { offset, isLast, bytes } of sent) {
+    t.ok(receiver.append(offset, isLast, bytes))
     sender.handleAck(inputFragment, 1, receiver.takeAckBytes())
   }
   t.notOk(isSent, 'the last bytes are acknowledged once the value is assembled')
@@ -79,10 +79,10 @@ function mostUnacked(roundTripMs: number, bytesPerMs: number): number {
   let [unacked, most, arrivedAt, taken] = [0, 0, 0, 0]
   while (!receiver.isComplete) {
     for (; taken < sent.length; taken++) {
-      const { offset, flags, bytes } = sent[taken] as Sent
+      const { offset, isLast, bytes } = sent[taken] as Sent
       unacked += bytes.length
       arrivedAt = Math.max(arrivedAt, now + roundTripMs / 2) + bytes.length / bytesPerMs
-      receiver.append(offset, flags, bytes)
+      receiver.append(offset, isLast, bytes)
       const acked = receiver.takeAckBytes()
       if (acked > 0) acks.push({ at: arrivedAt + roundTripMs / 2, bytes: acked })
     }
@@ -114,10 +114,10 @@ t.test(
     for (let serial = 1; serial <= 50; serial++) sender.add(inputFragment, serial, large, () => arrived++)
     const unacked = new Map<number, number>()
     let most = 0
-    for (const [at, { serial, flags, bytes }] of sent.entries()) {
+    for (const [at, { serial, isLast, bytes }] of sent.entries()) {
       most = Math.max(most, sent.length - at)
       const count = (unacked.get(serial) ?? 0) + bytes.length
-      const isAcked = flags === 1 || count >= 96 << 10
+      const isAcked = isLast || count >= 96 << 10
       unacked.set(serial, isAcked ? 0 : count)
       if (isAcked) sender.handleAck(inputFragment, serial, count)
     }
@@ -132,7 +132,7 @@ t.test('canceling a transfer frees its part of the flow control window for other
   sender.add(outputFragment, 2, value(100_000), () => undefined)
   sender.cancel(inputFragment, 1)
   t.equal(sent.at(-1)?.serial, 2)
-  t.equal(sent.at(-1)?.flags, 1)
+  t.ok(sent.at(-1)?.isLast)
   const serialsOf = (kind: MessageKind): number[] => sender.inFlight(kind).map(({ serial }) => serial)
   sender.cancelAll(inputFragment)
   t.strictSame(serialsOf(outputFragment), [2])
@@ -142,62 +142,11 @@ t.test('canceling a transfer frees its part of the flow control window for other
 
 t.test('the receiver rejects a fragment that is out of order or follows the last one', async (t) => {
   const receiver = new FragmentReceiver()
-  t.ok(receiver.append(0, 0, value(10)))
-  t.notOk(receiver.append(11, 0, value(10)))
-  t.notOk(receiver.append(0, 0, value(10)))
-  t.ok(receiver.append(10, 1, value(5)))
-  t.notOk(receiver.append(15, 0, value(5)))
-})
-
-t.test('the receiver rejects a fragment of another chunk, even at the expected offset', async (t) => {
-  const receiver = new FragmentReceiver(fragmentTag(5))
-  t.notOk(receiver.append(0, fragmentTag(6), value(10)))
-  t.ok(receiver.append(0, fragmentTag(5), value(10)))
-  t.notOk(receiver.append(10, fragmentTag(6) + 1, value(10)))
-  t.ok(receiver.append(10, fragmentTag(5) + 1, value(10)))
-})
-
-t.test(
-  'a chunk waits for an earlier one that has no tag, or that takes several iterations to reassemble',
-  async (t) => {
-    for (const [bytes, tag, expected] of [
-      [60_000, 0, 1],
-      [60_000, fragmentTag(0), 2],
-      [270_000, fragmentTag(0), 1],
-    ] as const) {
-      const { sender } = recordingSender()
-      let announced = 0
-      sender.add(
-        outputFragment,
-        1,
-        value(bytes),
-        () => undefined,
-        () => announced++,
-        tag,
-      )
-      sender.add(
-        outputFragment,
-        1,
-        value(60_000),
-        () => undefined,
-        () => announced++,
-        fragmentTag(1),
-      )
-      sender.handleAck(outputFragment, 1, bytes - 1, tag)
-      t.equal(announced, expected, `${bytes} bytes with tag ${tag}`)
-      sender.handleAck(outputFragment, 1, 1, tag)
-      t.equal(announced, 2)
-    }
-  },
-)
-
-t.test('a second acknowledgment of a resent chunk is not taken for that of the next chunk', async (t) => {
-  const { sender } = recordingSender()
-  const acked: number[] = []
-  for (const i of [0, 1]) sender.add(outputFragment, 1, value(60_000), () => acked.push(i), undefined, fragmentTag(i))
-  sender.restartAll(outputFragment)
-  for (const _ of [0, 1]) sender.handleAck(outputFragment, 1, 60_000, fragmentTag(0))
-  t.strictSame(acked, [0])
+  t.ok(receiver.append(0, false, value(10)))
+  t.notOk(receiver.append(11, false, value(10)))
+  t.notOk(receiver.append(0, false, value(10)))
+  t.ok(receiver.append(10, true, value(5)))
+  t.notOk(receiver.append(15, false, value(5)))
 })
 
 /** Serves a stream in which every byte of a chunk is its index. Returns a function that reads and checks one. */
@@ -214,17 +163,22 @@ function serveChunks(crew: Crew) {
   }
 }
 
-t.test('a stream sends several 64 KiB chunks per round trip', async (t) => {
+t.test('emit() of a large chunk resolves only once the caller has received it', async (t) => {
   const crew = await Crew.of(2, { latencyMs: [10, 10] })
-  const read = serveChunks(crew)
+  let received = 0
+  const receivedAfterEmit: number[] = []
+  crew.work(1).serve('chunks', async (_, call) => {
+    for (let i = 0; i < 3; i++) {
+      await call.emit(Buffer.alloc(65_536))
+      receivedAfterEmit.push(received)
+    }
+  })
   await crew.sim.run(500)
-  const sizes = Array.from({ length: 140 }, () => 65_536)
-  const { value: areIntact, tookMs } = await crew.settles(read(sizes))
-  t.strictSame(
-    areIntact,
-    sizes.map(() => true),
-  )
-  t.ok(tookMs / 20 < sizes.length / 3, `${tookMs / 20} round trips`)
+  const read = async () => {
+    for await (const _ of crew.work(0).stream('chunks')) received++
+  }
+  await crew.settles(read())
+  t.strictSame(receivedAfterEmit, [1, 2, 3])
 })
 
 t.test('a handler stays within the flow control window of a reader that has paused', async (t) => {
