@@ -5,6 +5,14 @@ import { outsideRequest } from '../common/async/context.js'
  * thread pool thread for each file system call, and batching amortizes that cost.
  */
 const batchSize = 32
+/** Larger files are processed one at a time, so that a batch needs little memory and temporary disk space. */
+export const maxBatchedFileBytes = 64 << 10
+
+/**
+ * Processes one name. It may reject only if `isBatched` is true, in which case the name is processed again on its own.
+ * The failure could have been caused by the other files in the batch, which share file descriptors and size limits.
+ */
+type ProcessName = (name: string, isBatched: boolean) => Promise<void>
 
 /**
  * Processes file names in order, one at a time, or in concurrent batches when there is a backlog. A name that is
@@ -13,16 +21,13 @@ const batchSize = 32
  */
 export class FileNameQueue {
   readonly #queuedItems = new Set<string | (() => void)>()
-  readonly #processName: (name: string) => Promise<void>
+  readonly #processName: ProcessName
   readonly #canRunConcurrently: (name: string) => boolean
   #processingLoop: Promise<void> | undefined
   #closed = false
 
-  /**
-   * @param processName processes one name, and must not reject
-   * @param mayOverlap whether a name can be processed concurrently with others
-   */
-  constructor(processName: (name: string) => Promise<void>, mayOverlap: (name: string) => boolean = () => false) {
+  /** @param mayOverlap whether a name can be processed concurrently with others */
+  constructor(processName: ProcessName, mayOverlap: (name: string) => boolean = () => false) {
     this.#processName = processName
     this.#canRunConcurrently = mayOverlap
   }
@@ -64,19 +69,25 @@ export class FileNameQueue {
     await Promise.resolve()
     // There is no need to await `batch` after the loop, because the last names in a backlog are processed one at a
     // time.
-    const batch = new Map<unknown, Promise<void>>()
+    const batch = new Map<unknown, Promise<unknown>>()
+    const failed: string[] = []
     for (const name of this.#queuedItems) {
       const canBatch = () =>
         typeof name === 'string' && this.#queuedItems.size > batchSize && this.#canRunConcurrently(name)
       if (batch.size > 0 && (batch.size === batchSize || batch.has(name) || !canBatch())) {
         await Promise.all(batch.values())
         batch.clear()
+        for (const each of failed.splice(0)) await this.#processName(each, false)
       }
       const isInBatch = canBatch()
       this.#queuedItems.delete(name)
       if (typeof name !== 'string') name()
-      else if (isInBatch) batch.set(name, this.#processName(name))
-      else await this.#processName(name)
+      else if (isInBatch)
+        batch.set(
+          name,
+          this.#processName(name, true).catch(() => failed.push(name)),
+        )
+      else await this.#processName(name, false)
     }
     this.#processingLoop = undefined
   }

@@ -97,8 +97,8 @@ export class Trash implements BackupStore {
   }
 
   /**
-   * Saves a copy of a file, or emits a warning if it can't. Rejects only if the `saveElsewhere` fallback is used and
-   * the file can't be read.
+   * Saves a copy of a file, or emits a warning if it can't. Rejects if the process has run out of file descriptors, so
+   * that the file is replaced later, or if the `saveElsewhere` fallback is used and the file can't be read.
    */
   async backUp(name: string, path: string): Promise<void> {
     try {
@@ -106,13 +106,15 @@ export class Trash implements BackupStore {
       if (file) await this.#copyToTrash(name, file).finally(() => file.close())
     } catch (error) {
       if (isDiskFull(error)) return this.#warnNoSpaceForCopy(name)
+      const { code } = error as NodeJS.ErrnoException
+      if (code === 'EMFILE' || code === 'ENFILE') throw error
       const { dir, saveElsewhere, reporter } = this.#deps
       const file = saveElsewhere && (await readStableFile(path, name, Infinity))
       const keptAt = file && (await saveElsewhere(name, file.data))
       const effect = keptAt ? `are kept in ${dirname(keptAt)}, with no limit` : 'are not kept'
       reporter.report({
         code: 'ERR_DENIED',
-        subject: `trash ${(error as NodeJS.ErrnoException).code} ${dir}`,
+        subject: `trash ${code} ${dir}`,
         cause: `a file in ${dir} cannot be copied to the trash`,
         detail: `old contents such as those of ${JSON.stringify(name)} ${effect} (${String(error)})`,
         remedy:

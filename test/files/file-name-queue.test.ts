@@ -89,3 +89,21 @@ t.test('processes up to 32 file names concurrently, except those that must be pr
   await queue.close()
   t.strictSame({ most, faults, last: done.at(-1) }, { most: 32, faults: [], last: '0' })
 })
+
+t.test('a name that fails in a batch is processed again alone, before flush() resolves', async (t) => {
+  const done = new Set<string>()
+  let running = 0
+  const queue = new FileNameQueue(
+    async (name, isBatched) => {
+      const isOverLimit = ++running > 5
+      await turn()
+      running--
+      if (isOverLimit) throw new Error('too many open files')
+      if (isBatched || running === 0) done.add(name)
+    },
+    () => true,
+  )
+  for (let i = 0; i < 200; i++) queue.add(String(i))
+  await queue.flush()
+  t.equal(done.size, 200)
+})

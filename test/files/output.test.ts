@@ -2,7 +2,7 @@ import { chmod, mkdir, readdir, rename, rm, stat, symlink, writeFile } from 'nod
 import { join } from 'node:path'
 import { spy, stub, useFakeTimers } from 'sinon'
 import t, { type Test } from 'tap'
-import { FileOutput, type FileOutputOptions } from '../../lib/files/index.js'
+import { FileOutput, FileSync, type FileOutputOptions } from '../../lib/files/index.js'
 import { SharedDirectory } from '../../lib/files/shared-directory.js'
 import { until } from '../fixtures/until.js'
 import { emptyFolder, filesOf } from './fixtures/disk.js'
@@ -280,6 +280,38 @@ t.test('writes a backlog of files concurrently, but removes them one at a time',
   t.strictSame(await filesOf(folder), {})
   t.ok(most.write > 1, `${most.write} concurrent writes`)
   t.equal(most.remove, 1)
+})
+
+for (const Kind of [FileOutput, FileSync]) {
+  t.test(`${Kind.name} writes a backlog of large files one at a time`, async (t) => {
+    const { a, reader, output, folder } = await writing(t)
+    await output.close()
+    let [running, most] = [0, 0]
+    const real = stub(SharedDirectory.prototype, 'write').callsFake(function (this: unknown, ...args: unknown[]) {
+      most = Math.max(most, ++running)
+      return (Reflect.apply(real.wrappedMethod, this, args) as Promise<never>).finally(() => running--)
+    })
+    t.teardown(() => real.restore())
+    for (const name of manyNames.slice(0, 40)) a.set(`file:${name}`, file('x'.repeat(70_000)))
+    await (await new Kind(reader.peer, folder).ready()).close()
+    t.strictSame([real.callCount, most], [40, 1])
+  })
+}
+
+t.test('a write that exceeds maxTotalSize only because of its batch is not reported', async (t) => {
+  const { a, reader, output, folder, errors } = await writing(t, { maxTotalSize: 310 })
+  const publish = (round: number) => {
+    const contents = manyNames.map((name, i) => [name, 'x'.repeat((i + round) % 2 === 0 ? 5 : 1)] as const)
+    for (const [name, text] of contents)
+      a.own.set(`file:${name}`, { value: file(text, 1 + round), expiresAt: undefined })
+    for (const name of manyNames) reader.emit('set', a.name, `file:${name}`)
+    return Object.fromEntries(contents)
+  }
+  publish(0)
+  await until(async () => Object.keys(await filesOf(folder)).length === manyNames.length)
+  const expected = publish(1)
+  await output.close()
+  t.strictSame([await filesOf(folder), errors], [expected, []])
 })
 
 t.test('concurrent writes share maxTotalSize after the directory was removed', async (t) => {

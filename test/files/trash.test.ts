@@ -1,7 +1,7 @@
 import { linkSync, promises, readdirSync, rmSync, statSync, symlinkSync, writeFileSync } from 'node:fs'
 import { syncBuiltinESMExports } from 'node:module'
 import { join } from 'node:path'
-import { stub, useFakeTimers } from 'sinon'
+import { match, stub, useFakeTimers } from 'sinon'
 import t, { type Test } from 'tap'
 import { formatReport } from '../../lib/common/warnings.js'
 import { SharedDirectory } from '../../lib/files/shared-directory.js'
@@ -88,6 +88,20 @@ for (const units of [{ bsize: 2 ** 20, frsize: 4_096 }, { bsize: 4_096, frsize: 
     t.strictSame(await trashed(state), ['x=3', 'x=4', 'x=5'], 'two free blocks, and that of the replaced file')
   })
 }
+
+t.test("doesn't replace a file while there is no file descriptor for its copy", async (t) => {
+  const { write, root, state, warnings } = await fixture(t)
+  await write('x', '1')
+  const open = stub(promises, 'open').callThrough()
+  open.withArgs(match(state)).rejects(Object.assign(new Error('too many open files'), { code: 'EMFILE' }))
+  syncBuiltinESMExports()
+  await t.rejects(write('x', '2'), { code: 'EMFILE' })
+  open.restore()
+  syncBuiltinESMExports()
+  t.strictSame(await filesOf(root), { x: '1' })
+  await write('x', '2')
+  t.strictSame([await trashed(state), warnings], [['x=1'], []])
+})
 
 t.test('removes expired copies on a timer, and leaves unrelated files alone', async (t) => {
   const clock = useFakeTimers({
