@@ -9,6 +9,7 @@ import { stub } from 'sinon'
 import t, { type Test } from 'tap'
 import { seededRandom } from '../../lib/common/pure/random.js'
 import { Certificates } from '../../lib/net/auth/certificates.js'
+import { endOfStream } from '../../lib/net/tcp/frame.js'
 import { encodeHello } from '../../lib/net/tcp/hello.js'
 import { KeyAuthenticator } from '../../lib/net/auth/key-authenticator.js'
 import { Keyring } from '../../lib/net/auth/keyring.js'
@@ -351,11 +352,18 @@ t.test('of two connections from one peer, the one opened later is kept, regardle
   const first = await connectPlain(t, a.port, encodeHello({ ...peer, serial: 5 }))
   await a.until('linkUp', ({ peer }) => peer === '127.0.0.2:9')
   const begunBefore = await connectPlain(t, a.port, Buffer.concat([encodeHello({ ...peer, serial: 4 }), hi]))
-  await once(begunBefore, 'end')
+  const ended = new Set<Socket>()
+  for (const socket of [first, begunBefore]) {
+    socket.on('data', (bytes: Buffer) => bytes.subarray(-4).equals(endOfStream) && ended.add(socket))
+  }
+  await until(() => ended.has(begunBefore))
   t.strictSame(a.texts(), ['hi'], 'frames of the replaced connection are delivered')
-  t.notOk(first.readableEnded)
+  t.notOk(ended.has(first))
   const later = await connectPlain(t, a.port, encodeHello({ ...peer, serial: 6 }))
-  await once(first, 'end')
+  await until(() => ended.has(first))
+  first.write(hi)
+  await until(() => a.texts().length === 2)
+  t.notOk(first.readableEnded, 'the socket is not half-closed, which a proxy could turn into a full close')
   t.equal(a.all('linkUp').length, 1, 'the link stayed up')
   await connectPlain(t, a.port, encodeHello({ ...peer, instance: 'ffffffffffffffff', serial: 1 }))
   await once(later, 'close')
