@@ -5,8 +5,8 @@ import { outsideRequest } from '../common/async/context.js'
  * thread pool thread for each file system call, and batching amortizes that cost.
  */
 const batchSize = 32
-/** Larger files are processed one at a time, so that a batch needs little memory and temporary disk space. */
-export const maxBatchedFileBytes = 64 << 10
+/** Maximum total size of a batch's files, which bounds the memory and temporary disk space that it needs. */
+const maxBatchBytes = 4 << 20
 
 /**
  * Processes one name. It may reject only if `isBatched` is true, in which case the name is processed again on its own.
@@ -22,14 +22,14 @@ type ProcessName = (name: string, isBatched: boolean) => Promise<void>
 export class FileNameQueue {
   readonly #queuedItems = new Set<string | (() => void)>()
   readonly #processName: ProcessName
-  readonly #canRunConcurrently: (name: string) => boolean
+  readonly #batchBytesOf: (name: string) => number
   #processingLoop: Promise<void> | undefined
   #closed = false
 
-  /** @param mayOverlap whether a name can be processed concurrently with others */
-  constructor(processName: ProcessName, mayOverlap: (name: string) => boolean = () => false) {
+  /** @param batchBytesOf returns a file's size, or Infinity if it must be processed alone */
+  constructor(processName: ProcessName, batchBytesOf: (name: string) => number = () => Infinity) {
     this.#processName = processName
-    this.#canRunConcurrently = mayOverlap
+    this.#batchBytesOf = batchBytesOf
   }
 
   /** Adds a name to the queue. */
@@ -71,15 +71,19 @@ export class FileNameQueue {
     // time.
     const batch = new Map<unknown, Promise<unknown>>()
     const failed: string[] = []
+    let batchBytes = 0
     for (const name of this.#queuedItems) {
-      const canBatch = () =>
-        typeof name === 'string' && this.#queuedItems.size > batchSize && this.#canRunConcurrently(name)
-      if (batch.size > 0 && (batch.size === batchSize || batch.has(name) || !canBatch())) {
+      const getBytes = () =>
+        typeof name === 'string' && this.#queuedItems.size > batchSize ? this.#batchBytesOf(name) : Infinity
+      if (batch.size > 0 && (batch.size === batchSize || batch.has(name) || batchBytes + getBytes() > maxBatchBytes)) {
         await Promise.all(batch.values())
         batch.clear()
+        batchBytes = 0
         for (const each of failed.splice(0)) await this.#processName(each, false)
       }
-      const isInBatch = canBatch()
+      const bytes = getBytes()
+      const isInBatch = bytes <= maxBatchBytes
+      if (isInBatch) batchBytes += bytes
       this.#queuedItems.delete(name)
       if (typeof name !== 'string') name()
       else if (isInBatch)

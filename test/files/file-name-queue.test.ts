@@ -80,7 +80,7 @@ t.test('processes up to 32 file names concurrently, except those that must be pr
       running.delete(name)
       done.push(name)
     },
-    (name) => name !== '50',
+    (name) => (name === '50' ? Infinity : 1),
   )
   const names = Array.from({ length: 200 }, (_, i) => String(i))
   for (const name of names) queue.add(name)
@@ -101,7 +101,7 @@ t.test('a name that fails in a batch is processed again alone, before flush() re
       if (isOverLimit) throw new Error('too many open files')
       if (isBatched || running === 0) done.add(name)
     },
-    () => true,
+    () => 1,
   )
   for (let i = 0; i < 200; i++) queue.add(String(i))
   await queue.flush()

@@ -175,7 +175,7 @@ t.test('pauses under backpressure, and publishes the remaining files on close()'
 
 for (const [kind, bytes, batch] of [
   ['small files in batches', 10, 32],
-  ['large files one at a time', 70_000, 1],
+  ['large files in batches of at most 4 MiB', 500_000, 8],
 ] as const) {
   t.test(`publishes a backlog of ${kind}`, async (t) => {
     const folder = await emptyFolder(t)

@@ -283,7 +283,7 @@ t.test('writes a backlog of files concurrently, but removes them one at a time',
 })
 
 for (const Kind of [FileOutput, FileSync]) {
-  t.test(`${Kind.name} writes a backlog of large files one at a time`, async (t) => {
+  t.test(`${Kind.name} writes at most 4 MiB of a backlog at a time`, async (t) => {
     const { a, reader, output, folder } = await writing(t)
     await output.close()
     let [running, most] = [0, 0]
@@ -292,9 +292,10 @@ for (const Kind of [FileOutput, FileSync]) {
       return (Reflect.apply(real.wrappedMethod, this, args) as Promise<never>).finally(() => running--)
     })
     t.teardown(() => real.restore())
-    for (const name of manyNames.slice(0, 40)) a.set(`file:${name}`, file('x'.repeat(70_000)))
+    for (const name of manyNames.slice(0, 40)) a.set(`file:${name}`, file('x'.repeat(1e6)))
     await (await new Kind(reader.peer, folder).ready()).close()
-    t.strictSame([real.callCount, most], [40, 1])
+    t.equal(real.callCount, 40)
+    t.ok(most > 1 && most <= 4, `${most} concurrent writes`)
   })
 }
 
