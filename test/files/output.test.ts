@@ -259,17 +259,21 @@ for (const [how, replace] of Object.entries(replacements)) {
 
 const manyNames = Array.from({ length: 100 }, (_, n) => `sub/${n}`)
 
-t.test('writes a backlog of files concurrently, but removes them one at a time', async (t) => {
+/** Counts the calls of a method, and the most that were in progress at once. */
+function trackConcurrency(t: Test, method: 'write' | 'remove') {
+  const counts = { running: 0, most: 0, total: 0 }
+  const real = stub(SharedDirectory.prototype, method).callsFake(function (this: unknown, ...args: unknown[]) {
+    counts.total++
+    counts.most = Math.max(counts.most, ++counts.running)
+    return (Reflect.apply(real.wrappedMethod, this, args) as Promise<never>).finally(() => counts.running--)
+  })
+  t.teardown(() => real.restore())
+  return counts
+}
+
+t.test('writes a backlog of new files concurrently, but removes them one at a time', async (t) => {
   const { a, reader, output, folder } = await writing(t)
-  const most = { write: 0, remove: 0 }
-  for (const method of ['write', 'remove'] as const) {
-    let running = 0
-    const real = stub(SharedDirectory.prototype, method).callsFake(function (this: unknown, ...args: unknown[]) {
-      most[method] = Math.max(most[method], ++running)
-      return (Reflect.apply(real.wrappedMethod, this, args) as Promise<never>).finally(() => running--)
-    })
-    t.teardown(() => real.restore())
-  }
+  const [writes, removals] = [trackConcurrency(t, 'write'), trackConcurrency(t, 'remove')]
   await output.close()
   for (const name of manyNames) a.set(`file:${name}`, file(name))
   const again = await new FileOutput(reader.peer, folder).ready()
@@ -278,28 +282,23 @@ t.test('writes a backlog of files concurrently, but removes them one at a time',
   for (const name of manyNames) a.set(`file:${name}`, { deleted: true, time: 2 })
   await (await new FileOutput(reader.peer, folder).ready()).close()
   t.strictSame(await filesOf(folder), {})
-  t.ok(most.write > 1, `${most.write} concurrent writes`)
-  t.equal(most.remove, 1)
+  t.ok(writes.most > 1, `${writes.most} concurrent writes`)
+  t.equal(removals.most, 1)
 })
 
 for (const Kind of [FileOutput, FileSync]) {
   t.test(`${Kind.name} writes at most 4 MiB of a backlog at a time`, async (t) => {
     const { a, reader, output, folder } = await writing(t)
     await output.close()
-    let [running, most] = [0, 0]
-    const real = stub(SharedDirectory.prototype, 'write').callsFake(function (this: unknown, ...args: unknown[]) {
-      most = Math.max(most, ++running)
-      return (Reflect.apply(real.wrappedMethod, this, args) as Promise<never>).finally(() => running--)
-    })
-    t.teardown(() => real.restore())
+    const writes = trackConcurrency(t, 'write')
     for (const name of manyNames.slice(0, 40)) a.set(`file:${name}`, file('x'.repeat(1e6)))
     await (await new Kind(reader.peer, folder).ready()).close()
-    t.equal(real.callCount, 40)
-    t.ok(most > 1 && most <= 4, `${most} concurrent writes`)
+    t.equal(writes.total, 40)
+    t.ok(writes.most > 1 && writes.most <= 4, `${writes.most} concurrent writes`)
   })
 }
 
-t.test('a write that exceeds maxTotalSize only because of its batch is not reported', async (t) => {
+t.test('replaces files one at a time, so that one can use the space that another has freed', async (t) => {
   const { a, reader, output, folder, errors } = await writing(t, { maxTotalSize: 310 })
   const publish = (round: number) => {
     const contents = manyNames.map((name, i) => [name, 'x'.repeat((i + round) % 2 === 0 ? 5 : 1)] as const)
@@ -310,8 +309,10 @@ t.test('a write that exceeds maxTotalSize only because of its batch is not repor
   }
   publish(0)
   await until(async () => Object.keys(await filesOf(folder)).length === manyNames.length)
+  const writes = trackConcurrency(t, 'write')
   const expected = publish(1)
   await output.close()
+  t.equal(writes.most, 1)
   t.strictSame([await filesOf(folder), errors], [expected, []])
 })
 
