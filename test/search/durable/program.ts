@@ -2,7 +2,13 @@ import type { Clock } from '../../../lib/common/time/clock.js'
 import { TelepathineError } from '../../../lib/common/errors.js'
 import { getPeerPort } from '../../../lib/peer/port.js'
 import type { Telepathine } from '../../../lib/telepathine.js'
-import { Dispatcher, type Call as JobCall, type LockHold, type MemoryQueue } from '../../../lib/work/index.js'
+import {
+  Dispatcher,
+  DuplicateJobError,
+  type Call as JobCall,
+  type LockHold,
+  type MemoryQueue,
+} from '../../../lib/work/index.js'
 import type { CommandCall, DurableHistory, ProcessLifetime, Execution } from './history.js'
 import { scheduleIds, type Command, type JobStep, type ScheduleStep, type World } from './plan.js'
 import { runStop, type StopStep } from '../shutdown.js'
@@ -134,7 +140,12 @@ export class DurableProgram {
       ...(expiresInMs !== undefined && { expiresAt: this.#clock.wall() + expiresInMs }),
     }
     const add = (): Promise<string> => this.#work.enqueue(name, step, options)
-    return isKeyed ? add().catch(add) : add()
+    // If the first attempt stored the job and it has expired since, the retry is rejected with the job's token.
+    const tokenIfExpired = (error: unknown): string => {
+      if (error instanceof DuplicateJobError && expiresInMs !== undefined) return error.token
+      throw error
+    }
+    return isKeyed ? add().catch(() => add().catch(tokenIfExpired)) : add()
   }
 
   async #handleJob({ job, takesMs, throws, heeds, killsInMs }: JobStep, { attempt, signal }: JobCall): Promise<number> {
