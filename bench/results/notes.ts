@@ -148,9 +148,9 @@ export const largeCalls: Note = {
   topic: 'messaging',
   title: 'Large calls',
   setup:
-    'Each size runs in new processes. One call is in flight at a time, and the worker returns its input, which is ASCII ' +
-    "text. The time includes garbage collection on all threads. Moleculer's `maxPacketSize` is raised from its " +
-    'default of 1 MiB.',
+    'Each size runs in new processes. One call is in flight at a time, and the worker returns its input, which is ' +
+    "ASCII text. The time includes garbage collection on all threads. Moleculer's `maxPacketSize` is raised from " +
+    'its default of 1 MiB.',
   tradeOff: 'Telepathine sends a large value in fragments, so that small calls can overtake it.',
 }
 
