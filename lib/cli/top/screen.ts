@@ -34,10 +34,9 @@ export function renderScreen(scene: ScreenState, rows: number): StyledLine[] {
   const peers = renderPeers(mirror)
   const services = renderServices(mirror)
   const apps = renderApps(mirror)
-  const suspicions = renderSuspicions(mirror)
+  const rumours = renderSuspicions(mirror)
   const problems = renderProblems(mirror)
-  if (rows === Infinity)
-    return [...head, ...[problems, peers, services, apps, suspicions].flatMap(withLeadingBlankLine)]
+  if (rows === Infinity) return [...head, ...[problems, peers, services, apps, rumours].flatMap(withLeadingBlankLine)]
   let left = rows - head.length
   const take = (lines: readonly StyledLine[], max: number, from = 0): StyledLine[] => {
     const taken = truncateSection(lines, Math.min(max, left), from)
@@ -53,7 +52,7 @@ export function renderScreen(scene: ScreenState, rows: number): StyledLine[] {
   const after = [
     take(withLeadingBlankLine(services), Math.max(minSectionRows, Math.floor(room * servicesHeightFraction))),
     take(withLeadingBlankLine(apps), Math.max(minSectionRows, Math.floor(room * appsHeightFraction))),
-    take(withLeadingBlankLine(suspicions), maxSuspicionRows + 2),
+    take(withLeadingBlankLine(rumours), maxSuspicionRows + 2),
   ]
   const first = take(
     withLeadingBlankLine(peers),
@@ -112,15 +111,14 @@ function renderHeader({ mirror, note }: ScreenState): StyledLine[] {
       { text: `   ${keys} keys, ${formatBytes(bytes)}` },
     ],
     [
-      { text: 'sent ', look: 'dim' },
-      { text: `  broadcast ${rate('news')}  repair ${rate('repair')}` },
-      { text: `  heartbeats ${rate('liveness')}  calls ${rate('work')}` },
+      { text: 'sends', look: 'dim' },
+      { text: `  news ${rate('news')}  repair ${rate('repair')}  liveness ${rate('liveness')}  calls ${rate('work')}` },
       { text: `  ${sample('messages') ?? 0} messages/s  ` },
       { text: sparkline(history.map((each) => totalBytesSent(each))), look: 'good' },
     ],
     [
-      { text: 'updates', look: 'dim' },
-      { text: `  ${sample('arrivals') ?? 0}/s, lag p50 ${lag('lag50')}, p99 ${lag('lag99')}` },
+      { text: 'hears', look: 'dim' },
+      { text: `  ${sample('arrivals') ?? 0} keys/s, median lag ${lag('lag50')}, p99 ${lag('lag99')}` },
     ],
   ]
 }
@@ -239,7 +237,7 @@ function renderServices({ workers }: Mirror): StyledLine[] {
   return renderTable(
     [
       { title: 'SERVICE' },
-      ...['WORKERS', 'RUN', 'WAIT', 'SLOTS', 'CALLS/S', 'ERRORS/S', 'REJECTED/S', 'P50', 'P99'].map(right),
+      ...['WORKERS', 'RUN', 'WAIT', 'SLOTS', 'CALLS/S', 'ERRORS/S', 'REFUSED/S', 'P50', 'P99'].map(right),
     ],
     rows,
   )
@@ -276,7 +274,7 @@ function renderSuspicions({ rumours, at }: Mirror): StyledLine[] {
   const standing = [...rumours.values()].filter(({ stands, verdict }) => stands && verdict !== 'alive')
   if (standing.length === 0) return []
   return renderTable(
-    [{ title: 'REPORTED BY' }, { title: 'STATE' }, { title: 'PEER' }, { title: 'AGO', align: 'right' }],
+    [{ title: 'WHO' }, { title: 'SAYS' }, { title: 'OF' }, { title: 'AGO', align: 'right' }],
     standing.map((row) => [
       { text: sanitizeText(row.by) },
       { text: row.verdict, look: row.verdict === 'dead' ? 'bad' : 'warn' },
@@ -299,10 +297,10 @@ function renderActivity(activity: readonly ActivityEntry[], rows: number): Style
   const last = activity.slice(-Math.max(0, rows - 2))
   return [
     [],
-    [{ text: 'EVENTS', look: 'dim' }],
+    [{ text: 'HAPPENS', look: 'dim' }],
     ...last.map(({ at, kind, peer, name, text }) => [
       { text: `${formatTime(at)}  `, look: 'dim' as const },
-      { text: `${(kind === 'rumour' ? 'suspicion' : kind).padEnd(9)}  `, look: activityStyles[kind] ?? 'usual' },
+      { text: `${kind.padEnd(8)}  `, look: activityStyles[kind] ?? 'usual' },
       { text: `${sanitizeText(peer)}  ` },
       { text: sanitizeText(name), look: 'title' as const },
       { text: `  ${sanitizeText(text)}` },

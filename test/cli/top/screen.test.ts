@@ -95,8 +95,8 @@ t.test('shows totals in the header, and lists unhealthy peers first', async (t) 
   const lines = shown({ mirror })
   t.equal(lines[0], 'a:1  of cluster c  live')
   t.equal(lines[1], 'peers  2 alive  1 suspect  1 dead  1 left   phi at most 9.4   10 keys, 1.5 kB')
-  t.equal(lines[2], 'sent   broadcast 1.0 kB/s  repair 200 B/s  heartbeats 300 B/s  calls 4.0 kB/s  12 messages/s  █')
-  t.equal(lines[3], 'updates  7/s, lag p50 2.5 ms, p99 1.5 s')
+  t.equal(lines[2], 'sends  news 1.0 kB/s  repair 200 B/s  liveness 300 B/s  calls 4.0 kB/s  12 messages/s  █')
+  t.equal(lines[3], 'hears  7 keys/s, median lag 2.5 ms, p99 1.5 s')
   t.strictSame(
     lines.slice(6).map((line) => line.split(/\s+/).slice(0, 2)),
     [
@@ -223,10 +223,4 @@ t.test('formats byte counts with decimal units', async (t) => {
     '12.3 MB',
     '1000 TB',
   ])
-})
-
-t.test("labels events with the dashboard's terms", async (t) => {
-  const activity = [entry(1), { ...entry(2), kind: 'rumour' } as const]
-  const text = shown({ mirror: mirrorOf({ peers: [peer('a:1')] }), activity }, 30).join('\n')
-  t.match(text, /\nEVENTS\n\S+ {2}say {8}a:1 .*\n\S+ {2}suspicion {2}a:1 /)
 })
