@@ -259,7 +259,7 @@ for (const [how, replace] of Object.entries(replacements)) {
 
 const manyNames = Array.from({ length: 100 }, (_, n) => `sub/${n}`)
 
-/** Counts the calls of a method, and the most that were in progress at once. */
+/** Counts the calls of a method, and the most that were in progress concurrently. */
 function trackConcurrency(t: Test, method: 'write' | 'remove') {
   const counts = { running: 0, most: 0, total: 0 }
   const real = stub(SharedDirectory.prototype, method).callsFake(function (this: unknown, ...args: unknown[]) {
