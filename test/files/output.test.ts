@@ -316,6 +316,17 @@ t.test('replaces files one at a time, so that one can use the space that another
   t.strictSame([await filesOf(folder), errors], [expected, []])
 })
 
+t.test("replaces files one at a time even if they aren't in the journal", async (t) => {
+  const { a, reader, output, folder } = await writing(t)
+  await output.close()
+  await mkdir(join(folder, 'sub'))
+  for (const name of manyNames) await writeFile(join(folder, name), 'old')
+  for (const name of manyNames) a.set(`file:${name}`, file('new'))
+  const writes = trackConcurrency(t, 'write')
+  await (await new FileOutput(reader.peer, folder).ready()).close()
+  t.has(writes, { total: manyNames.length, most: 1 })
+})
+
 t.test('concurrent writes share maxTotalSize after the directory was removed', async (t) => {
   const { a, reader, output, folder, errors } = await writing(t, { maxTotalSize: 10 })
   await rm(folder, { recursive: true })
