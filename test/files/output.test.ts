@@ -327,6 +327,19 @@ t.test("replaces files one at a time even if they aren't in the journal", async 
   t.has(writes, { total: manyNames.length, most: 1 })
 })
 
+t.test('ready() waits for a file whose path is freed by a removal during startup', async (t) => {
+  const { a, reader, output, folder } = await writing(t, {}, (a) => a.set('file:x', file('old')))
+  await output.close()
+  a.own.delete('file:x')
+  a.set('file:x/y', file('new'))
+  a.set('file:x', { deleted: true, time: 2 })
+  const again = new FileOutput(reader.peer, folder).on('error', () => {})
+  t.teardown(() => again.close())
+  const written: string[] = []
+  await again.on('written', (name) => written.push(name)).ready()
+  t.strictSame(written, ['x/y'])
+})
+
 t.test('concurrent writes share maxTotalSize after the directory was removed', async (t) => {
   const { a, reader, output, folder, errors } = await writing(t, { maxTotalSize: 10 })
   await rm(folder, { recursive: true })
