@@ -75,8 +75,9 @@ export class Trash implements BackupStore {
    */
   readonly #latestCopies = new Map<string, TrashedFile>()
   readonly #olderCopies = new Set<TrashedFile>()
+  /** The writes in progress, and whether each has had the disk to itself. */
+  readonly #writes = new Set<{ isAlone: boolean }>()
   #totalBytes = 0
-  #evictionCount = 0
   #operationQueue: Promise<unknown> = Promise.resolve()
 
   /** Enforces the limits until {@link close} is called. The trash directory is created when the first copy is saved. */
@@ -125,15 +126,20 @@ export class Trash implements BackupStore {
   }
 
   async retryIfDiskFull<T>(bytes: number, write: () => Promise<T>): Promise<T> {
-    for (;;) {
-      const evictions = this.#evictionCount
-      // If a concurrent write has evicted a copy in the meantime, that may have freed enough space for this one too.
-      const freeSpace = async () => evictions !== this.#evictionCount || this.#freeSpaceFor(roundUpToBlocks(bytes))
-      try {
-        return await write()
-      } catch (error) {
-        if (!isDiskFull(error) || !(await this.#enqueue(freeSpace))) throw error
+    const attempt = { isAlone: this.#writes.size === 0 }
+    for (const other of this.#writes) other.isAlone = false
+    this.#writes.add(attempt)
+    try {
+      for (;;) {
+        try {
+          return await write()
+        } catch (error) {
+          if (!isDiskFull(error) || !attempt.isAlone) throw error
+          if (!(await this.#enqueue(() => this.#freeSpaceFor(roundUpToBlocks(bytes))))) throw error
+        }
       }
+    } finally {
+      this.#writes.delete(attempt)
     }
   }
 
@@ -302,7 +308,6 @@ export class Trash implements BackupStore {
     await unlink(trashPathFor(copy))
       .catch(ignoreMissing)
       .catch((error: unknown) => this.#warnEvictionFailed(error))
-    this.#evictionCount++
     if (this.#olderCopies.delete(copy)) return
     this.#latestCopies.delete(copy.stem)
     let parent = dirname(copy.stem)

@@ -103,13 +103,15 @@ t.test("doesn't replace a file while there is no file descriptor for its copy", 
   t.strictSame([await trashed(state), warnings], [['x=1'], []])
 })
 
-t.test('concurrent writes that find the disk full evict only as much as they need', async (t) => {
+t.test('a write that finds the disk full evicts a copy only if it runs alone', async (t) => {
   const { trash, write, state, top } = await fixture(t)
   await write('x', '1', '2', '3', '4', '5', '6')
   const writeOnFullDisk = async () => {
     if (readdirSync(top()).length === 5) throw Object.assign(new Error('no space'), { code: 'ENOSPC' })
   }
-  await Promise.all([1, 2, 3, 4].map(() => trash.retryIfDiskFull(1, writeOnFullDisk)))
+  await Promise.all([1, 2, 3].map(() => t.rejects(trash.retryIfDiskFull(1, writeOnFullDisk), { code: 'ENOSPC' })))
+  t.equal((await trashed(state)).length, 5)
+  await trash.retryIfDiskFull(1, writeOnFullDisk)
   t.strictSame(await trashed(state), ['x=2', 'x=3', 'x=4', 'x=5'])
 })
 
