@@ -136,7 +136,10 @@ export class SeedRejections {
    * it missed a key rotation, for example.
    */
   get #isRejectedByFormerPeers(): boolean {
-    const members = new Set([...this.#rejections.values()].flatMap(({ formerMember }) => formerMember ?? []))
+    // A member can reject this peer before it has been declared dead.
+    const members = new Set(
+      [...this.#rejections].flatMap(([address, entry]) => entry.formerMember ?? this.#view.deadMemberAt(address) ?? []),
+    )
     return members.size > 1 && this.#view.peers('live').length === 0
   }
 

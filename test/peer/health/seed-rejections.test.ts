@@ -75,6 +75,16 @@ for (const isFounder of [true, false]) {
   )
 }
 
+t.test('rejections count as soon as their members are declared dead', async (t) => {
+  const { world, refusing, gossip } = refusals(['a:1', 'b:1'])
+  gossip.isComplete = true
+  world.live = 2
+  for (const seed of ['a:1', 'b:1']) refusing.add(seed, 'has another key', 'security')
+  t.equal(refusing.notReadyReason, undefined)
+  Object.assign(world, { live: 0, dead: { 'a:1': 'a:1', 'b:1': 'b:1' } })
+  t.match(refusing.notReadyReason, /^2 seeds reject this peer/)
+})
+
 t.test('an isolated peer is not ready if two former cluster members reject its credentials', async (t) => {
   const { world, refusing, gossip } = refusals(['a:1', '10.0.0.1:1', 'b:1'])
   gossip.isComplete = true
