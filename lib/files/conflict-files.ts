@@ -1,5 +1,6 @@
 /** Stores file contents that may be the only copy, in a directory next to the journal. They are never evicted. */
-import { lstat, mkdir, readdir, readFile, rm, unlink, utimes, writeFile } from 'node:fs/promises'
+import { mkdirSync } from 'node:fs'
+import { lstat, readdir, readFile, rm, unlink, utimes, writeFile } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import { RealDirectory } from '../common/disk/real-directory.js'
 import { shortHash } from './listing.js'
@@ -11,7 +12,8 @@ import { ignoreMissing, readStableFile, removeIfEmpty } from './shared-directory
 export async function saveConflictFile(journalPath: string, name: string, data: Uint8Array): Promise<string> {
   const file = `${shortHash(hashContents(data) + name)}-${basename(name).slice(-50).toWellFormed()}`
   const path = join(`${journalPath}.conflicts`, file)
-  await mkdir(dirname(path), { recursive: true, mode: 0o700 })
+  // The asynchronous version reports a full disk as ENOENT.
+  mkdirSync(dirname(path), { recursive: true, mode: 0o700 })
   // Don't rewrite the copy if an identical one exists. On a full disk, the write could fail and destroy the copy from
   // an earlier conflict.
   if ((await readFile(path).catch(() => undefined))?.equals(data) === true) return path
