@@ -92,3 +92,22 @@ t.test('FileSync backs up an unsynced edit before deleting it, and keeps it if t
   )
   t.strictSame(result, { stays: true, fragments: 0, copies: [true] })
 })
+
+t.test('FileSync evicts from its trash to save a conflict file if the disk is out of inodes', options, async (t) => {
+  const { result } = await onSmallVolume(
+    t,
+    'FileSync',
+    `for (let n = 0; n < 10; n++) await add('old' + n, 1).then(() => remove('old' + n))
+    await receiver.close()
+    writeFileSync('volume/site/index', 'local edit')
+    utimesSync('volume/site/index', 1, 1)
+    writeFileSync('source/index', 'remote edit')
+    await until(() => String(b.getRemote(a.name, 'file:index')?.data) === 'remote edit')
+    const { files, ffree } = statfsSync('volume')
+    execSync('mount -o remount,nr_inodes=' + (files - ffree) + ' volume')
+    await receive()
+    const conflicts = kept(/conflicts\\/./).map((path) => readFileSync('volume/state/' + path, 'utf8'))
+    return [readFileSync('volume/site/index', 'utf8'), conflicts]`,
+  )
+  t.strictSame(result, ['remote edit', ['local edit']])
+})

@@ -75,7 +75,7 @@ for (const isFounder of [true, false]) {
   )
 }
 
-t.test('rejections count as soon as their members are declared dead', async (t) => {
+t.test('earlier rejections take effect when their members are declared dead', async (t) => {
   const { world, refusing, gossip } = refusals(['a:1', 'b:1'])
   gossip.isComplete = true
   world.live = 2
