@@ -1,4 +1,4 @@
-/** Tests common operations on the manifests in docs/machines.md. guide.deep.test.ts runs this file in a sandbox. */
+/** Tests common operations on the manifests in docs/kubernetes.md. guide.deep.test.ts runs this file in a sandbox. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import t, { type Test } from 'tap'
 import { until } from '../fixtures/until.js'

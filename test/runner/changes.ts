@@ -50,6 +50,7 @@ export const partsByPath: Readonly<Record<string, string>> = {
   'test/search/': 'seeds search simulation-seeds cases',
   'test/kubernetes/': 'kubernetes',
   'docs/api/': '',
+  'docs/kubernetes.md': `${guideParts} kubernetes`,
   'docs/machines.md': `${guideParts} kubernetes`,
   'docs/runtimes.md': `${guideParts} oldest`,
   'docs/': guideParts,
