@@ -325,7 +325,7 @@ t.test('a CPU-bound app and its child processes exit when the peer is killed', a
   await t.resolves(until(() => !pids.some(isAlive)))
 })
 
-t.test('a non-streaming call fails if a handler returns a multi-chunk stream, but accepts a generator', async (t) => {
+t.test('a non-streaming call fails if a handler returns a multi-chunk stream or yields several buffers', async (t) => {
   const { ask } = await running(
     t,
     `const { Readable, Stream } = require('stream')
@@ -338,6 +338,7 @@ t.test('a non-streaming call fails if a handler returns a multi-chunk stream, bu
         return stream
       },
       async *generator(chunks) { yield* chunks },
+      async *bytes(chunks) { for (const chunk of chunks) yield Buffer.from(chunk) },
     }
     module.exports = ([kind, ...chunks]) => kinds[kind](chunks)`,
   )
@@ -347,6 +348,8 @@ t.test('a non-streaming call fails if a handler returns a multi-chunk stream, bu
     t.equal(await ask([kind, 'a']), 'a')
   }
   t.equal(await ask(['generator', 'a', 'b']), 'a')
+  t.match(await ask(['bytes', 'a', 'b']), /stream of several chunks/)
+  t.strictSame(await ask(['bytes', 'a']), Buffer.from('a').toJSON())
 })
 
 t.test("a handler's result isn't treated as a stream just because it has pipe() and on()", async (t) => {
