@@ -1,5 +1,7 @@
 import { sep } from 'node:path'
 import { InvalidArgumentError, Option } from 'commander'
+import { redactAndTruncate, redactedError } from '../../common/arguments.js'
+import { isRoundedInteger, numberLiterals } from '../../common/pure/json-numbers.js'
 import { redactAddress, registerSecret } from '../../common/secrets.js'
 
 /** HTTP address of a peer. */
@@ -31,13 +33,27 @@ export function parseAddressWithPath(text: string): PeerAddress {
   return { ...parsePeerAddress(hostAndPort), ...(path !== '' && { path }) }
 }
 
-/** Parses a string as JSON, or returns it unchanged if it isn't valid JSON. */
+/**
+ * Parses a string as JSON, or returns it unchanged if it isn't valid JSON.
+ *
+ * @throws TelepathineError `ERR_VALUE` if it has an integer that would be rounded
+ */
 export function parseJSONOrString(text: string): unknown {
+  let value: unknown
   try {
-    return JSON.parse(text)
+    value = JSON.parse(text)
   } catch {
     return text
   }
+  for (const literal of numberLiterals(text)) {
+    if (!isRoundedInteger(literal)) continue
+    const shown = redactAndTruncate(literal)
+    throw redactedError(
+      'ERR_VALUE',
+      `the integer ${shown} would be rounded to ${Number(literal)}: write it as a JSON string, as in '"${shown}"'`,
+    )
+  }
+  return value
 }
 
 /** Returns a parser for integers from `min` to `max`. */

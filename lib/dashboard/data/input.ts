@@ -1,8 +1,7 @@
 /** Parses what users type into forms. Each function throws an error that says what to type instead. */
+import { numberLiterals } from '../../common/pure/json-numbers.js'
 import { intervalUnits } from './format.js'
 
-/** Matches the strings and numbers in valid JSON. */
-const literalPattern = /"(?:[^"\\]+|\\.)*"|-?\d[\d.e+-]*/gi
 const ttlPartPattern = /(\d+(?:\.\d+)?)\s*([a-z]+)\s*/gy
 /** Maximum TTL, which is 100 years. */
 const maxTtlMs = 36_500 * 86_400_000
@@ -21,8 +20,8 @@ export function toJSONText(text: string): string {
     if (!/^\s*["[{]/.test(text)) return JSON.stringify(text)
     throw new Error('This is not valid JSON. To use it as text, write it as a JSON string, in double quotes.')
   }
-  for (const [literal] of text.matchAll(literalPattern)) {
-    if (literal.startsWith('"') || significantDigits(literal) === significantDigits(String(Number(literal)))) continue
+  for (const literal of numberLiterals(text)) {
+    if (significantDigits(literal) === significantDigits(String(Number(literal)))) continue
     throw new Error(
       `The number ${literal} would become ${Number(literal)}. To use it as text, put it in double quotes.`,
     )

@@ -32,10 +32,25 @@ t.test('derives an app name from its directory and worker file', async (t) => {
   }
 })
 
-t.test('jsonOrText() parses valid JSON, and returns any other string unchanged', async (t) => {
+t.test('parseJSONOrString() parses valid JSON, and returns any other string unchanged', async (t) => {
   t.strictSame(parseJSONOrString('{"a":[1]}'), { a: [1] })
   t.equal(parseJSONOrString("{'the quick brown fox...'}"), "{'the quick brown fox...'}")
   t.equal(parseJSONOrString('12'), 12)
+})
+
+t.test('parseJSONOrString() rejects an integer that would be rounded, wherever it is', async (t) => {
+  const id = '1234567890123456789'
+  for (const text of [id, `-${id}`, `{"a\\\\":[1,{"id":${id}}]}`, `["\\"", ${id}]`]) {
+    t.throws(
+      () => parseJSONOrString(text),
+      { code: 'ERR_VALUE', message: /1234567890123456789 would be rounded/ },
+      text,
+    )
+  }
+  for (const text of [`"${id}"`, `{"${id}":"\\"${id}"}`, '9007199254740992', `0.${id}`, `${id}.5`, '1e300']) {
+    t.strictSame(parseJSONOrString(text), JSON.parse(text), text)
+  }
+  t.equal(parseJSONOrString(`order ${id}`), `order ${id}`)
 })
 
 t.test('integerInRange() rejects non-integers and values outside the range', async (t) => {
