@@ -338,7 +338,12 @@ t.test('a non-streaming call fails if a handler returns a multi-chunk stream or 
         return stream
       },
       async *generator(chunks) { yield* chunks },
-      async *bytes(chunks) { for (const chunk of chunks) yield Buffer.from(chunk) },
+      async *bytes(chunks) {
+        for (const buffer of chunks.map((chunk) => Buffer.from(chunk))) {
+          yield buffer
+          buffer.fill(0)
+        }
+      },
     }
     module.exports = ([kind, ...chunks]) => kinds[kind](chunks)`,
   )
