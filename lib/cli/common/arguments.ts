@@ -50,7 +50,7 @@ export function parseJSONOrString(text: string): unknown {
     const shown = redactAndTruncate(literal)
     throw redactedError(
       'ERR_VALUE',
-      `the integer ${shown} would be rounded to ${Number(literal)}: write it as a JSON string, as in '"${shown}"'`,
+      `the integer ${shown} would be rounded to ${Number(literal)}: include double quotes in the value, as in '"${shown}"'`,
     )
   }
   return value

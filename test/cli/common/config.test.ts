@@ -94,6 +94,7 @@ t.test('rejects invalid values and reports their source', async (t) => {
   await t.rejects(options(t, [], { TELEPATHINE_PRIVATE: 'maybe' }), /TELEPATHINE_PRIVATE: option private .*"maybe"/)
   await t.rejects(options(t, [], { TELEPATHINE_SIZE: '5s' }), { code: 'ERR_OPTION', message: /an integer.*got "5s"/ })
   await t.rejects(options(t, ['--more', '{zone:a}'], {}), /option --more is not valid JSON/)
+  await t.rejects(options(t, [], { TELEPATHINE_MORE: '1234567890123456789' }), /TELEPATHINE_MORE: .* would be rounded/)
   await t.rejects(options(t, [], {}, []), /must contain an object/)
   await t.rejects(options(t, ['--config', '/nothing/here'], {}), /cannot read the options in \/nothing\/here/)
 })
