@@ -14,6 +14,6 @@ export const processSettings: readonly [ProcessSettings, ...ProcessSettings[]] =
   { directory: 'long-lived' },
   { directory: 'reused', compress: true },
   { directory: 'shared', compress: false },
-  { directory: 'shared', counterHandoff: false },
-  { compress: true },
+  { directory: 'shared', counterHandoff: false, compress: true },
+  {},
 ]
