@@ -184,6 +184,9 @@ export class ConnectionLossHandler {
   handlePeerDown(peer: string, hasLeft: boolean): void {
     const session = this.#sessions.find(peer)
     if (session === undefined) return
+    // A frame can reveal a restart before the membership protocol does. The session's calls then belong to the new
+    // incarnation, whereas this notice is about the previous one.
+    if (session.isConnected && this.#isLive(peer) && session.incarnation === this.#memberIncarnation(peer)) return
     this.#endedIncarnations.set(peer, session.incarnation)
     if (!hasLeft && !session.isConnected) {
       // Abort the connection attempt, so that the calls that were waiting for it can safely go to other workers.

@@ -52,6 +52,19 @@ t.test("a late frame from a peer's previous incarnation does not fail calls to i
   }
 })
 
+t.test("a late notice that a peer's previous incarnation has stopped does not fail calls to the new one", async (t) => {
+  const { crew, restart } = await calling()
+  await restart(0)
+  await crew.value(crew.work(1).request('echo', 0, { timeout: 1_000 }))
+  const call = crew.watch(crew.work(1).request('echo', 'ok', { timeout: 1_000 }))
+  const peer = crew.name(0)
+  getPeerPort(crew.peer(1)).notices([
+    { kind: 'peer:stop', peer, reason: 'failed' },
+    { kind: 'peer:start', peer },
+  ])
+  t.equal(await crew.value(call), 'ok')
+})
+
 t.test('a simulated dispatcher waits for its callers during shutdown, like a real one', async (t) => {
   const crew = await Crew.of(3)
   crew.work(1).serve('name', () => 'worker')
