@@ -66,8 +66,6 @@ t.test('batched statements on PostgreSQL', { skip: noPostgres ?? false }, async 
       t.match(await captureWarnings(() => transactions.add(adapter, job('b'), undefined)), [/a failover can lose/])
     },
   )
-  t.jobs = 4
-
   t.test('with 128 jobs in flight, batching needs at most one statement per two jobs', async (t) => {
     const [producer, worker] = await newSchema().pair(t)
     await worker.engine.consume('s', 128, (delivery) => void worker.engine.finish(delivery, success))
