@@ -25,6 +25,9 @@ for path in node_modules/[!@]* node_modules/@*/*; do
 done
 cp -r bench build docs examples lib simulation test package.json tsconfig.json .taprc "$copy"
 
+# Some tests build the previous release from the git history.
+GIT_DIR=$(git rev-parse --absolute-git-dir)
+export GIT_DIR
 cd "$copy"
 status=0
 run() { node --import tsx test/runner/run.ts --complete "$@" || status=1; }
