@@ -48,10 +48,8 @@ export function parseJSONOrString(text: string): unknown {
   for (const literal of numberLiterals(text)) {
     if (!isRoundedInteger(literal)) continue
     const shown = redactAndTruncate(literal)
-    throw redactedError(
-      'ERR_VALUE',
-      `the integer ${shown} would be rounded to ${Number(literal)}: include double quotes in the value, as in '"${shown}"'`,
-    )
+    const remedy = `include double quotes in the value, as in '"${shown}"'`
+    throw redactedError('ERR_VALUE', `the integer ${shown} would be rounded to ${Number(literal)}: ${remedy}`)
   }
   return value
 }
