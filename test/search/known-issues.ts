@@ -1,4 +1,4 @@
-import { commands, type BugSwitch } from './rewrite.js'
+import { commands, limitRange, type BugSwitch } from './rewrite.js'
 
 /**
  * Unfixed bugs and documented design limits that the search has found. Each has a workaround (a switch) that either
@@ -16,6 +16,16 @@ export const knownIssues: Readonly<Record<string, BugSwitch>> = {
       ? undefined
       : command,
   ),
+  /**
+   * Peers that disagree on `forgetAfterMS` keep sending each other the logs of departed peers, which can saturate a
+   * low-bandwidth link. If a plan has both visitors and such a link, the workaround gives all peers the longest value.
+   */
+  'forgotten-logs-fill-a-link': (plan) => {
+    if (!['visit', 'catchUp'].every((op) => plan.steps.some((step) => step.op === op))) return plan
+    const [, forgetAfterMS] = limitRange(plan, 'forgetAfterMS')
+    const profiles = plan.world.profiles.map((profile) => ({ ...profile, forgetAfterMS }))
+    return { ...plan, world: { ...plan.world, profiles } }
+  },
   /**
    * A peer can fail to count the events that it missed from a sender that started before it, if it only discovers that
    * sender after joining. It can't tell which of the lost events were published before its own start.
