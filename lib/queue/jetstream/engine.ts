@@ -78,6 +78,7 @@ import { StreamDeliveries } from './deliveries.js'
 import { Leases } from './leases.js'
 import { StaleJobCleaner } from './stale-jobs.js'
 import { StreamLocks } from './locks.js'
+import { abortInterruptedLogins } from './reconnects.js'
 import { StreamRecords } from './records.js'
 import {
   StreamClient,
@@ -128,6 +129,7 @@ export async function open(
   let engine: JetStreamEngine | undefined
   try {
     nc = await connect({ ...options, ...reconnectOptions, noAsyncTraces: true })
+    abortInterruptedLogins(nc)
     const jsm = await getJetStreamManager(nc)
     engine = new JetStreamEngine(nc, jsm, headers, settings)
     await engine.prepare(replicas)

@@ -5,9 +5,28 @@ import { describeConnectionError } from '../unreachable.js'
 /** Maximum number of servers whose failures are remembered. A cluster can announce any number of addresses. */
 const maxTrackedServers = 16
 
-/** The client's internal method that resolves a server's name, connects and logs in. */
+/** The parts of the client's private API that this module wraps. */
 interface NatsProtocolInternals {
+  /** Resolves a server's name, connects and logs in. */
   _doDial?: (server: { readonly listen: string }) => Promise<void>
+  /** Creates the transport for a connection attempt. Returns the pending result of its login. */
+  prepare?: () => { reject(error: Error): void }
+  readonly transport: { closed(): Promise<unknown> }
+}
+
+/**
+ * Makes a reconnection attempt fail as soon as its connection closes. If that happens during the login, the client
+ * otherwise waits for its connection timeout, and requests fail in the meantime although the server is available.
+ */
+export function abortInterruptedLogins(nc: NatsConnection): void {
+  const { protocol } = nc as { protocol?: NatsProtocolInternals }
+  const prepare = protocol?.prepare?.bind(protocol)
+  if (protocol === undefined || prepare === undefined) return
+  protocol.prepare = () => {
+    const login = prepare()
+    void protocol.transport.closed().then(() => login.reject(new Error('the connection closed during the login')))
+    return login
+  }
 }
 
 /**

@@ -305,11 +305,8 @@ t.test('the JetStream engine', { skip }, async (t) => {
   })
 
   await t.test('keeps reconnecting while the server temporarily rejects its credentials', async (t) => {
-    const login = (): Promise<Engine> => open(server.url.replace('//', '//u:p:%40@'), { name: 'guest', keepMs: 60_000 })
-    const guest = await login()
+    const guest = await open(server.url.replace('//', '//u:p:%40@'), { name: 'guest', keepMs: 60_000 })
     t.teardown(() => guest.close())
-    const deliveries: Delivery[] = []
-    await guest.consume('s', 1, (delivery) => void deliveries.push(delivery))
     const url = { servers: server.url, user: 'u', pass: 'p:@', maxReconnectAttempts: -1, reconnectTimeWait: 1_500 }
     const other = await connect(url)
     await server.kill()
@@ -323,13 +320,8 @@ t.test('the JetStream engine', { skip }, async (t) => {
       await server.kill()
       await server.start()
     })
-    // Another engine adds the job. If the server was killed during a login, the NATS client waits for its connection
-    // timeout before it tries again, and the requests that it was asked to send in the meantime can fail.
-    const sender = await login()
-    await sender.add(job('after')).finally(() => sender.close())
-    await until(() => deliveries.length > 0)
-    t.equal(deliveries[0]?.token, 'after')
-    t.equal(await guest.add(job('own')), 'stored')
+    await guest.add(job('after'))
+    t.equal((await received(guest)).token, 'after')
   })
 
   await t.test(

@@ -1,7 +1,10 @@
+import { once } from 'node:events'
+import { type AddressInfo, createConnection, createServer, type Socket } from 'node:net'
 import { connect, headers } from '@nats-io/transport-node'
 import { jetstreamManager } from '@nats-io/jetstream'
 import t from 'tap'
 import { errorMessage } from '../../../lib/common/thrown.js'
+import { open } from '../../../lib/queue/jetstream/engine.js'
 import { StreamClient } from '../../../lib/queue/jetstream/messages.js'
 import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { until } from '../../fixtures/until.js'
@@ -32,5 +35,40 @@ t.test(
     await server.start(['--user', 'app', '--pass', 'old-secret'])
     await reaches('JetStream: refused')
     t.pass('the reason follows the outage')
+  },
+)
+
+t.test(
+  'a request succeeds although several connections in a row close during the login',
+  { skip: missing('nats-server') ?? false },
+  async (t) => {
+    const server = await nats()
+    t.teardown(() => server.remove())
+    let loginsToInterrupt = 0
+    let latest: Socket | undefined
+    const proxy = createServer((near) => {
+      latest = near
+      const far = createConnection(Number(new URL(server.url).port), '127.0.0.1')
+      const close = (): void => [near, far].forEach((socket) => socket.destroy())
+      for (const socket of [near, far]) socket.on('error', close).on('close', close)
+      far.pipe(near)
+      if (loginsToInterrupt === 0) return void near.pipe(far)
+      // The client sends its login after it has received the server's greeting.
+      near.once('data', () => {
+        loginsToInterrupt--
+        close()
+      })
+    }).listen(0, '127.0.0.1')
+    t.teardown(() => void proxy.close())
+    await once(proxy, 'listening')
+    const url = `nats://127.0.0.1:${(proxy.address() as AddressInfo).port}`
+    const engine = await open(url, { name: 'q', keepMs: 60_000 })
+    t.teardown(() => engine.close())
+
+    loginsToInterrupt = 3
+    latest!.destroy()
+    const job = { token: 'j', service: 's', bytes: Uint8Array.of(1), delayMs: 0, priority: 0, isKeyed: false }
+    t.equal(await engine.add(job), 'stored')
+    t.equal(loginsToInterrupt, 0)
   },
 )
