@@ -1,6 +1,7 @@
 import t, { type Test } from 'tap'
 import type { Telepathine } from '../../lib/index.js'
 import type { Simulation } from '../../simulation/index.js'
+import { World } from '../fixtures/world.js'
 import { Arrivals, formed, range, runUntil, throttle } from '../gossip/fixtures/narrow.js'
 
 const text = (bytes: number): string => 'x'.repeat(bytes)
@@ -242,6 +243,33 @@ t.test('known issue: Incomplete join on a busy link', async (t) => {
       'workaround: the peer has all keys once isComplete is true',
     )
   })
+})
+
+t.test('known issue: Forgotten data is resent', async (t) => {
+  /** Returns the bytes that a peer receives in an idle minute, starting three minutes after 100 peers have left. */
+  const idleBytes = async (forgetAfterMS: number, seedForgetAfterMS: number): Promise<number> => {
+    const world = new World(1)
+    const seed = await world.settle(world.peer(0, [], { forgetAfterMS: seedForgetAfterMS }).start().joined())
+    const reader = await world.settle(world.peer(0, [seed.name], { forgetAfterMS }).start().joined())
+    for (let i = 0; i < 100; i++) {
+      const visitor = await world.settle(world.peer(0, [seed.name], { forgetAfterMS }).start().joined())
+      visitor.set('role', 'visitor')
+      await world.settle(visitor.stop())
+    }
+    await world.run(180_000)
+    const arrivals = new Arrivals(t)
+    await world.run(60_000)
+    const bytes = arrivals.bytes({ self: reader.name })
+    await world.stop()
+    return bytes
+  }
+  const mixed = await idleBytes(120_000, 900_000)
+  t.ok(mixed > 500_000, `the peer with the lower value receives their logs over and over (${mixed} bytes)`)
+
+  for (const value of [120_000, 900_000]) {
+    const same = await idleBytes(value, value)
+    t.ok(same < 20_000, `workaround: if all peers use ${value}, it receives ${same} bytes`)
+  }
 })
 
 t.test('known issue: Shutdown timeout on a very slow link', async (t) => {
