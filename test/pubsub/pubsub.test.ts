@@ -4,6 +4,7 @@ import type { Telepathine, TelepathineOptions } from '../../lib/index.js'
 import { getPeerPort } from '../../lib/peer/port.js'
 import { pubsub } from '../../lib/pubsub/index.js'
 import { Simulation } from '../../simulation/index.js'
+import { long } from '../fixtures/long.js'
 import { captureWarnings } from '../fixtures/warnings.js'
 
 async function cluster(options: TelepathineOptions = {}) {
@@ -79,7 +80,7 @@ t.test('a message is not delivered to any subscriber if publish() rejects', asyn
   t.strictSame(own, [])
 })
 
-t.test('the ERR_OVERLOAD error suggests awaiting each publish(), and doing so avoids the overload', async (t) => {
+long('the ERR_OVERLOAD error suggests awaiting each publish(), and doing so avoids the overload', async (t) => {
   const { sim, a } = await cluster()
   const publish = () => pubsub(a).publish('c', Buffer.alloc(1_000_000))
   const burst = t.rejects(Promise.all(Array.from({ length: 100 }, publish)), {

@@ -10,7 +10,6 @@ export const testEnv = { TELEPATHINE_CHECKS: '1', TAP_TYPE_STRIP_ONLY: '1' } as 
 /** The long tests that `.ci/run` runs. Slow files come first, so that no core is idle at the end. */
 export const gateFiles: readonly string[] = [
   'common/disk/stored',
-  'peer/events/exit-hook',
   'queue/postgres/engine',
   'peer/serving/user-server',
   'cluster/upgrade',

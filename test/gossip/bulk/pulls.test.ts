@@ -44,7 +44,7 @@ for (const [name, { write, watch }] of Object.entries(kinds)) {
   })
 }
 
-t.test('a joining peer downloads each key only once, even if its link slows down mid-transfer', async (t) => {
+long('a joining peer downloads each key only once, even if its link slows down mid-transfer', async (t) => {
   const { sim, newcomer, arrivals, hasAll } = await joining(t, 4, 1_500, 1_000)
   let count = 0
   newcomer.know('*', () => count++)

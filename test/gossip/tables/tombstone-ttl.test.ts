@@ -3,6 +3,7 @@ import { SharedRegistry } from '../../../lib/maps/shared.js'
 import { getPeerPort } from '../../../lib/peer/port.js'
 import type { Telepathine } from '../../../lib/telepathine.js'
 import { Simulation } from '../../../simulation/index.js'
+import { long } from '../../fixtures/long.js'
 
 const dayMs = 86_400_000
 
@@ -14,7 +15,7 @@ function daysOfDeletion(peer: Telepathine, map: string): number {
   return (table.deadlineAt(table.find('revoked')) - clock.now()) / dayMs
 }
 
-t.test('a deleted key and a deleted counter stay deleted when a peer returns after 29 days', async (t) => {
+long('a deleted key and a deleted counter stay deleted when a peer returns after 29 days', async (t) => {
   const sim = new Simulation({ peers: 2 })
   await sim.run(2_000)
   const peer = sim.peers[0]!
