@@ -102,14 +102,11 @@ export class QueueStreams {
 
   /** Creates an optional stream if it doesn't exist yet. */
   ensureOptionalStream(kind: OptionalStream): Promise<void> {
-    let used = this.#usedStreams.get(kind)
-    if (used === undefined) {
+    const ensure = (): Promise<void> => {
       const stream = this.#optionalStreams.find(({ name }) => name === this.#streamClient.streamName(kind)) as NewStream
-      used = this.#withRetry(() => this.#ensureStream(stream))
-      this.#usedStreams.set(kind, used)
-      used.catch(() => this.#usedStreams.delete(kind))
+      return this.#ensureStream(stream)
     }
-    return used
+    return this.#withRetry(() => shareAttempt(this.#usedStreams, kind, ensure))
   }
 
   /**
@@ -282,39 +279,32 @@ export class QueueStreams {
 
   /** Creates the consumer for a job name if it is missing, and resolves to the consumer's name. */
   consumer(service: string): Promise<string> {
-    let ensured = this.#consumerNames.get(service)
-    if (ensured === undefined) {
-      ensured = this.#ensureConsumer(service)
-      this.#consumerNames.set(service, ensured)
-      ensured.catch(() => this.#consumerNames.delete(service))
-    }
-    return ensured
+    const ensure = (): Promise<string> => this.#ensureConsumer(service)
+    return this.#streamClient.withRetry(() => shareAttempt(this.#consumerNames, service, ensure))
   }
 
   async #ensureConsumer(service: string): Promise<string> {
     const { AckPolicy, DeliverPolicy } = await import('@nats-io/jetstream')
     const name = createHash('sha256').update(service).digest('hex').slice(0, 32)
     const stream = this.#streamClient.streamName('jobs')
-    await this.#streamClient.withRetry(() =>
-      this.#jsm.consumers.info(stream, name).catch((error: unknown) => {
-        if (errorCodeOf(error) !== ServerCode.noConsumer) throw error
-        return this.#creationSemaphore.run(() =>
-          this.#jsm.consumers.add(stream, {
-            durable_name: name,
-            description: encodeName(service),
-            filter_subject: this.#streamClient.subject('job', encodeName(service), '*'),
-            ack_policy: AckPolicy.Explicit,
-            deliver_policy: DeliverPolicy.All,
-            ack_wait: msToNanos(ackWaitMs),
-            max_deliver: -1,
-            // Don't limit unacknowledged messages. The server treats jobs that were requeued with a delay as
-            // unacknowledged, so they would use up the limit and block all other jobs.
-            max_ack_pending: -1,
-            max_waiting: 8_192,
-          }),
-        )
-      }),
-    )
+    await this.#jsm.consumers.info(stream, name).catch((error: unknown) => {
+      if (errorCodeOf(error) !== ServerCode.noConsumer) throw error
+      return this.#creationSemaphore.run(() =>
+        this.#jsm.consumers.add(stream, {
+          durable_name: name,
+          description: encodeName(service),
+          filter_subject: this.#streamClient.subject('job', encodeName(service), '*'),
+          ack_policy: AckPolicy.Explicit,
+          deliver_policy: DeliverPolicy.All,
+          ack_wait: msToNanos(ackWaitMs),
+          max_deliver: -1,
+          // Don't limit unacknowledged messages. The server treats jobs that were requeued with a delay as
+          // unacknowledged, so they would use up the limit and block all other jobs.
+          max_ack_pending: -1,
+          max_waiting: 8_192,
+        }),
+      )
+    })
     return name
   }
 
@@ -387,4 +377,18 @@ export function decodeLastSegment(subject: string): string {
 
 export function decodeName(token: string): string {
   return Buffer.from(token, 'base64url').toString()
+}
+
+/**
+ * Returns the pending or successful attempt for a key, or starts a new one. Callers share single attempts but retry
+ * separately, so that a late caller doesn't inherit the deadline of an earlier one.
+ */
+function shareAttempt<K, T>(attempts: Map<K, Promise<T>>, key: K, start: () => Promise<T>): Promise<T> {
+  let attempt = attempts.get(key)
+  if (attempt === undefined) {
+    attempt = start()
+    attempts.set(key, attempt)
+    attempt.catch(() => attempts.delete(key))
+  }
+  return attempt
 }

@@ -1,9 +1,12 @@
 import { once } from 'node:events'
 import { type AddressInfo, createConnection, createServer, type Socket } from 'node:net'
+import { setImmediate } from 'node:timers/promises'
 import { connect, headers } from '@nats-io/transport-node'
 import { jetstreamManager } from '@nats-io/jetstream'
+import sinon from 'sinon'
 import t from 'tap'
 import { errorMessage } from '../../../lib/common/thrown.js'
+import type { Engine } from '../../../lib/queue/engine.js'
 import { open } from '../../../lib/queue/jetstream/engine.js'
 import { StreamClient } from '../../../lib/queue/jetstream/messages.js'
 import { fileTimeoutMs } from '../../fixtures/limits.js'
@@ -11,6 +14,15 @@ import { until } from '../../fixtures/until.js'
 import { missing, nats } from '../fixtures/servers.js'
 
 t.setTimeout(fileTimeoutMs)
+
+const job = (token: string) => ({
+  token,
+  service: 's',
+  bytes: Uint8Array.of(1),
+  delayMs: 0,
+  priority: 0,
+  isKeyed: false,
+})
 
 t.test(
   'while JetStream is disconnected, errors say why the last reconnection attempt failed',
@@ -67,8 +79,34 @@ t.test(
 
     loginsToInterrupt = 3
     latest!.destroy()
-    const job = { token: 'j', service: 's', bytes: Uint8Array.of(1), delayMs: 0, priority: 0, isKeyed: false }
-    t.equal(await engine.add(job), 'stored')
+    t.equal(await engine.add(job('j')), 'stored')
     t.equal(loginsToInterrupt, 0)
   },
 )
+
+/** Operations that first have to set something up on the server. */
+const firstUses: Record<string, (engine: Engine, name: string) => Promise<unknown>> = {
+  'job name': (engine, name) => engine.add(job(name)),
+  'optional stream': (engine, name) => engine.records!.replace({ name, revision: 0, bytes: Uint8Array.of(1) }, []),
+}
+for (const [kind, use] of Object.entries(firstUses)) {
+  t.test(
+    `during an outage, a request doesn't inherit the deadline of an earlier one for the same ${kind}`,
+    { skip: missing('nats-server') ?? false },
+    async (t) => {
+      const server = await nats()
+      t.teardown(() => server.remove())
+      const engine = await open(server.url, { name: 'q', keepMs: 60_000 })
+      t.teardown(() => engine.close())
+      await server.kill()
+      // The first request starts an hour ago, so its deadline has passed when its first attempt fails.
+      const anHourAgo = Date.now() - 3_600_000
+      const past = sinon.stub(Date, 'now').returns(anHourAgo)
+      const early = use(engine, 'early')
+      await setImmediate()
+      past.restore()
+      const late = use(engine, 'late')
+      await Promise.all([t.rejects(early, { code: 'ERR_QUEUE' }).then(() => server.start()), t.resolves(late)])
+    },
+  )
+}
