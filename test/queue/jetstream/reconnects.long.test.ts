@@ -64,7 +64,10 @@ t.test(
       const close = (): void => [near, far].forEach((socket) => socket.destroy())
       for (const socket of [near, far]) socket.on('error', close).on('close', close)
       far.pipe(near)
-      if (loginsToInterrupt === 0) return void near.pipe(far)
+      if (loginsToInterrupt === 0) {
+        near.pipe(far)
+        return
+      }
       // The client sends its login after it has received the server's greeting.
       near.once('data', () => {
         loginsToInterrupt--
