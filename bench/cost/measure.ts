@@ -17,6 +17,8 @@ import { workloads } from './workloads.js'
  */
 const basePort = 32_000
 const portsPerWorkload = 40
+/** How many ranges fit below the ephemeral ports, which any connection may take. Later workloads reuse the ranges. */
+const portRangeCount = Math.floor((32_768 - basePort) / portsPerWorkload)
 const timeoutMs = 900_000
 /**
  * Number of random seeds to average a traffic workload over. A single extra random draw changes which peers contact
@@ -46,7 +48,7 @@ const deterministicV8Flags = [
  */
 export async function measure(name: string, { probe, released, present }: Builds): Promise<Measurement> {
   const workload = workloads[name] as Workload
-  const lockPort = basePort + portsPerWorkload * Object.keys(workloads).indexOf(name)
+  const lockPort = basePort + portsPerWorkload * (Object.keys(workloads).indexOf(name) % portRangeCount)
 
   async function runsWith(dir: string, server?: PostgresServer): Promise<Counts[]> {
     const readings = join(dir, name)
