@@ -1,12 +1,12 @@
 /** The release that the current source is compared with. */
-export const baselineVersion = '1.9.0'
+export const baselineVersion = '2.0.0'
 
 /**
  * For each workload and metric, the maximum allowed ratio of the current cost to the baseline release's. Lower a ratio
  * after an improvement. Only raise one for the sake of correctness, and explain why in the commit.
  */
 export const maxCostRatios: Readonly<Record<string, Readonly<Record<string, number>>>> = {
-  events: { instructions: 1.1 },
+  events: { instructions: 1.04 },
   objects: { instructions: 1.05 },
   sets: { instructions: 1.04 },
   map: { instructions: 1.02 },
@@ -30,5 +30,5 @@ export const maxCostRatios: Readonly<Record<string, Readonly<Record<string, numb
   split80: { 'bytes, split': 1.05, 'connections, split': 1.25, 'bytes, healing': 1.35, 'connections, healing': 1.2 },
   narrow: { bytes: 1.1 },
   large: { instructions: 1.02 },
-  buffers: { '100 kB text': 0.25, '2 MB text': 0.3, '100 kB bytes': 0.8 },
+  buffers: { '100 kB text': 1.05, '2 MB text': 1.05, '100 kB bytes': 1.05 },
 }

@@ -3,7 +3,7 @@
  * from the guides. NestJS 12 needs Node.js 24.9 or newer for Jest.
  *
  * ```sh
- * node --import tsx test/package/projects/run.ts telepathine-2.0.0.tgz [next] [nest] [nest10]
+ * node --import tsx test/package/projects/run.ts telepathine-3.0.0-dev.tgz [next] [nest] [nest10]
  * ```
  */
 import assert from 'node:assert/strict'

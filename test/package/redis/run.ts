@@ -3,7 +3,7 @@
  * the same requests.
  *
  * ```sh
- * node --import tsx test/package/redis/run.ts telepathine-2.0.0.tgz
+ * node --import tsx test/package/redis/run.ts telepathine-3.0.0-dev.tgz
  * ```
  */
 import assert from 'node:assert/strict'
