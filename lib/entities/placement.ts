@@ -76,11 +76,7 @@ export class Placement {
 
   /** The live peers that may have states in memory. */
   get memoryHosts(): string[] {
-    // Hosts on release 1.9.0 don't offer the `memory` service.
-    const withoutQueue = this.endpoints
-      .map(parseHostAdvertisement)
-      .filter(({ store, since }) => store === noQueueStoreId && since !== standbyMarker)
-    return [...new Set([...this.#registry.endpoints(this.#services.memory), ...withoutQueue].map(({ peer }) => peer))]
+    return this.#registry.endpoints(this.#services.memory).map(({ peer }) => peer)
   }
 
   /** Whether states are being moved from the hosts' memory into a queue. */

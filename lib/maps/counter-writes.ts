@@ -33,9 +33,7 @@ export function deleteShare(tables: SharedTables, table: Table, writerId: string
   const [seenAt, ttlMs] = [table.timestampAt(row), tables.deletionTtlMs(table)]
   const reset = Uint8Array.from(encodeValue(-shareAt(table, row), maxShareBytes, resetHeaderBytes))
   writeResetFields(reset, tables.peer.stamps.nextTableTimestamp(), ttlMs)
-  // Release 1.9.0 doesn't remove an offset together with its share.
-  const keys = tables.read(table, offsetKeyOf(writerId)) === undefined ? [writerId] : [writerId, offsetKeyOf(writerId)]
-  for (const key of keys) tables.writeAt(table, key, reset, seenAt, RecordFlag.deleted, ttlMs + resetMarginMs)
+  tables.writeAt(table, writerId, reset, seenAt, RecordFlag.deleted, ttlMs + resetMarginMs)
 }
 
 /** Whether a share starts again from 0, while another peer might still have a reset or an offset for it. */

@@ -1,4 +1,4 @@
-/** Tests how peers treat other releases: the previous one shares a cluster, and those without pulls are rejected. */
+/** Tests how peers treat other releases: the previous one shares a cluster, and older ones are reported. */
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import t, { type Test } from 'tap'
@@ -12,7 +12,7 @@ t.setTimeout(fileTimeoutMs)
 const load = async (commit?: string): Promise<typeof present> =>
   import(pathToFileURL(join(await releasedPackage(commit), 'dist/lib/index.js')).href)
 const previous = await load()
-const tooOld = await load(releases.find(({ version }) => version === '1.6.0')!.commit)
+const tooOld = await load(releases.find(({ version }) => version === '1.9.0')!.commit)
 
 async function start(t: Test, release: typeof present, seed?: { name: string }, network?: string) {
   const warnings: string[] = []
@@ -22,7 +22,7 @@ async function start(t: Test, release: typeof present, seed?: { name: string }, 
   peer.on('peer:rejected', (rejection) => rejections.push(rejection))
   t.teardown(() => peer.stop())
   await peer.start().ready()
-  const reports = (): string[] => warnings.filter((line) => line.includes('upgrade all peers to 1.9.0'))
+  const reports = (): string[] => warnings.filter((line) => line.includes('upgrade all peers to 2.0.0'))
   return { peer, name: peer.name, rejections, reports }
 }
 
@@ -30,16 +30,16 @@ t.test('a peer whose seed is too old stays incomplete, and reports the upgrade s
   const old = await start(t, tooOld)
   const { peer, rejections, reports } = await start(t, present, old)
   await until(() => peer.rejections > 1)
-  t.match(rejections, [{ code: 'cluster:release' }])
+  t.match(rejections[0], { code: 'cluster:release' })
   t.strictSame([peer.isComplete, reports().length], [false, 1])
 })
 
-t.test('a peer that is too old cannot join, and both sides report it', async (t) => {
+t.test('a running peer reports an old peer that joins it', async (t) => {
   const seed = await start(t, present)
   await seed.peer.joined()
-  const old = await start(t, tooOld, seed)
-  await until(() => old.rejections.length > 0 && seed.peer.rejections > 1)
-  t.strictSame([seed.peer.livePeers(), seed.peer.isComplete, seed.reports().length], [[], true, 1])
+  await start(t, tooOld, seed)
+  await until(() => seed.reports().length > 0)
+  t.strictSame([seed.peer.isComplete, seed.reports().length], [true, 1])
 })
 
 t.test('a peer that joins through the previous release stays incomplete until an old member leaves', async (t) => {
@@ -52,7 +52,7 @@ t.test('a peer that joins through the previous release stays incomplete until an
   await peer.joined()
   t.strictSame([peer.isComplete, reports().length], [false, 1])
   const response = await fetch(`http://${peer.name}/readyz`)
-  t.match([response.status, await response.text()], [503, /1\.6\.0 or earlier; upgrade all peers to 1\.9\.0/])
+  t.match([response.status, await response.text()], [503, /1\.9\.0 or earlier; upgrade all peers to 2\.0\.0/])
   await old.peer.stop()
   await until(() => peer.isComplete)
   t.equal(peer.map('m').get('kept'), 1)

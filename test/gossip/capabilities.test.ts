@@ -132,8 +132,7 @@ t.test('messages and sections of unknown kinds are counted in the stats instead 
   t.same(b.reported('rejected'), [])
 })
 
-t.test('this release announces every extension that 1.9.0 checks for, under a system key', async (t) => {
+t.test('this release announces the extensions that peers check for, under a system key', async (t) => {
   t.equal(systemKey('v'), capabilitiesKey)
-  const checked = 'causes newcomers direct observers omissions gaps receipts tables loads pulls'.split(' ')
-  t.same([...localCapabilities.additions], [...checked, 'v2'])
+  t.same([...localCapabilities.additions], ['pulls', 'v2'])
 })

@@ -1,4 +1,3 @@
-import type { RejectionCode } from '../../lib/common/pure/rejection-code.js'
 import type { TelepathineOptions } from '../../lib/peer/options.js'
 import type { SharedMap } from '../../lib/maps/map.js'
 import type { Telepathine } from '../../lib/telepathine.js'
@@ -208,7 +207,7 @@ export class SearchProgram {
     peer.on('peer:stop', (name, reason) => this.#onHandlerCalled('peer:stop', { is: 'peer:stop', peer: name, reason }))
     peer.on('peer:forgotten', (name) => report({ is: 'peer:forgotten', peer: name }))
     peer.on('peer:rejected', (rejection) =>
-      report({ is: 'peer:rejected', code: getRejectionCode(rejection), reason: rejection.reason }),
+      report({ is: 'peer:rejected', code: rejection.code, reason: rejection.reason }),
     )
     peer.on('drain', () => report({ is: 'drained' }))
     peer.on('error', (error) =>
@@ -411,13 +410,6 @@ type RepeatableCommand = Partial<
 
 function readId(value: unknown): number | undefined {
   return value === undefined ? undefined : getValueId(value)
-}
-
-/** Returns a rejection's code. A 1.9.0 peer gives none, so the two that the model allows are inferred from the text. */
-function getRejectionCode({ code, reason }: { code?: RejectionCode; reason: string }): RejectionCode | undefined {
-  if (code !== undefined) return code
-  if (reason.includes('does not get through')) return 'blocked'
-  return reason.includes('leaves out') ? 'size:entries' : undefined
 }
 
 function codeOf(error: unknown): string {

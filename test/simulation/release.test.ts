@@ -4,28 +4,28 @@ import { defaultConfig } from '../../lib/gossip/config.js'
 import { loadRelease, mixedReleases, present, type Release } from '../../simulation/release.js'
 import { Cluster } from '../../simulation/scenarios/cluster.js'
 
-t.test('only a built package of 1.9.0 or later is loaded as a release', async (t) => {
+t.test('only a built package of 2.0.0 or later is loaded as a release', async (t) => {
   const manifest = (version: string, name = 'telepathine') => ({
     'package.json': JSON.stringify({ name, version, type: 'module' }),
   })
   const built = () => ({ dist: { simulation: { 'release.js': "export const present = 'loaded'" } } })
   const root = t.testdir({
-    '1.9.0': { ...manifest('1.9.0'), ...built() },
+    '2.0.0': { ...manifest('2.0.0'), ...built() },
     '2.1.0': { ...manifest('2.1.0'), ...built() },
-    old: { ...manifest('1.8.0'), ...built() },
-    unbuilt: manifest('1.9.0'),
-    foreign: { ...manifest('1.9.0', 'other'), ...built() },
+    old: { ...manifest('1.9.0'), ...built() },
+    unbuilt: manifest('2.0.0'),
+    foreign: { ...manifest('2.0.0', 'other'), ...built() },
     damaged: { 'package.json': '{', ...built() },
   })
-  for (const dir of ['1.9.0', '2.1.0']) t.equal(await loadRelease(join(root, dir)), 'loaded')
+  for (const dir of ['2.0.0', '2.1.0']) t.equal(await loadRelease(join(root, dir)), 'loaded')
   for (const [dir, found] of [
-    ['old', 'old contains 1.8.0'],
+    ['old', 'old contains 1.9.0'],
     ['unbuilt', 'release.js is missing'],
     ['foreign', 'foreign has no package.json of telepathine'],
     ['damaged', 'damaged has no package.json of telepathine'],
     ['absent', 'absent has no package.json of telepathine'],
   ] as const) {
-    const message = new RegExp(`^--beside must be a built package of telepathine 1.9.0 or later, but .*${found}$`)
+    const message = new RegExp(`^--beside must be a built package of telepathine 2.0.0 or later, but .*${found}$`)
     await t.rejects(loadRelease(join(root, dir)), { code: 'ERR_OPTION', message })
   }
 })

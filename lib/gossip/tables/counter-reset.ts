@@ -16,10 +16,7 @@ import { readFlags, readTimestamp, RecordFlag, recordHeaderBytes, ticksPerMs, wr
 import { createWrite, State, type Table, type Write } from './table.js'
 import { dayMs } from './tombstone-ttl.js'
 
-/**
- * Marks a share whose writer follows these rules. Release 1.9.0 doesn't, and ignores this flag on a value without a
- * TTL.
- */
+/** Marks a share whose writer follows these rules. Shares that 1.8.0 and 1.9.0 saved to disk lack it. */
 export const resettableShareFlag = RecordFlag.keepsTombstone
 /** The size of a reset without its amount. */
 export const resetHeaderBytes = recordHeaderBytes + 6

@@ -15,10 +15,7 @@ import { readIds, writeIds, type IdRequest, type WriterIds } from './writer-ids.
  */
 export const spareIdsKey = '\0vspares'
 
-/**
- * The number in a `claimsIds` or `wantsId` message from a peer that follows the rules of `counter-reset.ts`. Only such
- * a peer is given IDs. Release 1.9.0 sends 0, and would restart a deleted share without canceling its offset.
- */
+/** The number in a `claimsIds` or `wantsId` message. 2.0.0 gives no IDs to a peer that sends 0. */
 export const followsResets = 1
 
 /** How long a joining peer waits to be given a counter writer ID. It still accepts one that arrives later. */
@@ -178,8 +175,8 @@ export class IdHandoff {
    * Handles a `wantsId` message by sending one spare writer ID, if there is one and this peer isn't leaving. The
    * requester is still joining, so it might not be a member yet.
    */
-  onRequest(sender: string, isEligible: boolean, now: number): void {
-    this.#sendIds(sender, this.#isLeaving || !isEligible ? [] : this.#deps.ids.takeSpares(1))
+  onRequest(sender: string, now: number): void {
+    this.#sendIds(sender, this.#isLeaving ? [] : this.#deps.ids.takeSpares(1))
     this.#advertiseSpareCount(now)
   }
 

@@ -13,33 +13,17 @@ export interface NetworkKey {
   readonly connections: KeyObject
 }
 
-/** Quotes and other characters that files, shells and editors can add around a key, as `[prefix, suffix]` pairs. */
-const quotePairs = [
-  ['', ''],
-  ['"', '"'],
-  ["'", "'"],
-  ['\uFEFF', ''],
-] as const
-const lineEndings = ['', '\n', '\r\n', '\r', ' ']
-
 /**
  * A cluster's pre-shared network keys. The first key is used to encrypt, and any of them can decrypt.
  *
  * The keys used on the wire are derived with HKDF, using their purpose and the cluster name, so two clusters that
  * accidentally share a key still can't communicate.
  *
- * Surrounding quotes, a byte order mark and trailing whitespace aren't part of a key. Decryption also accepts keys that
- * include them, because 1.9.0 encrypts with a key exactly as given.
+ * Surrounding quotes, a byte order mark and trailing whitespace aren't part of a key.
  */
 export class Keyring {
   readonly #cluster: string
   #keys: readonly NetworkKey[] = []
-  #rawKeys: readonly string[] = []
-  /**
-   * Variants of the keys with different quotes and line endings. They are derived when a peer first uses an unknown
-   * key.
-   */
-  #variants: readonly NetworkKey[] | undefined
 
   /** @param keys one or more keys, each with enough entropy to withstand guessing */
   constructor(keys: readonly string[], cluster: string) {
@@ -49,9 +33,7 @@ export class Keyring {
 
   /** Replaces all keys. The first key is used to encrypt, and any of them can decrypt. */
   replace(keys: readonly string[]): void {
-    this.#rawKeys = keys
     this.#keys = keys.map((key) => deriveKeys(trimSecret(key, 'network'), this.#cluster))
-    this.#variants = undefined
   }
 
   /** The key used for encryption. */
@@ -61,27 +43,13 @@ export class Keyring {
 
   /** Looks up a key by its ID. */
   find(id: number): NetworkKey | undefined {
-    const hasId = (key: NetworkKey): boolean => key.id === id
-    return this.#keys.find(hasId) ?? this.#variantKeys().find(hasId)
+    return this.#keys.find((key) => key.id === id)
   }
 
   /** Looks up a key by its PSK identity. */
   identified(identity: string): NetworkKey | undefined {
-    const hasIdentity = (key: NetworkKey): boolean => key.identity === identity
-    return this.#keys.find(hasIdentity) ?? this.#variantKeys().find(hasIdentity)
+    return this.#keys.find((key) => key.identity === identity)
   }
-
-  #variantKeys(): readonly NetworkKey[] {
-    return (this.#variants ??= [...new Set(this.#rawKeys.flatMap(keyVariants))].map((key) =>
-      deriveKeys(key, this.#cluster),
-    ))
-  }
-}
-
-/** Returns a key as given, and with every combination of quotes and line endings. */
-function keyVariants(key: string): string[] {
-  const bare = trimSecret(key, 'network')
-  return [key, ...quotePairs.flatMap(([before, after]) => lineEndings.map((ending) => before + bare + after + ending))]
 }
 
 const hkdfSalt = 'telepathine network key, version 1'

@@ -108,8 +108,7 @@ export class ServerConnection {
         else if (frame[0] === frameKinds.missed) handlers.onMissed(decodeCount(frame))
         else if (frame[0] === frameKinds.closing) handlers.onServerClosing()
       })
-      // A 1.9.0 server writes a message count file only for an agent that sends `readsTally`.
-      const hello = encodeHandshake(frameKinds.hello, { protocol, channel, pid: process.pid, readsTally: true })
+      const hello = encodeHandshake(frameKinds.hello, { protocol, channel, pid: process.pid })
       socket.on('connect', () => encodeFrames([hello]).forEach((buffer) => socket.write(buffer)))
       socket.on('data', (bytes) => {
         const decodeError = decoder.push(bytes)

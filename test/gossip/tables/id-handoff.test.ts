@@ -207,18 +207,3 @@ t.test('a malformed list of writer IDs is rejected as a whole, and the number of
   for (const prefix of 'abc') deliver(idFields(0, list(maxSpareIds, prefix)))
   t.equal(heir.gossip.writerIds.all.length, maxSpareIds)
 })
-
-t.test('a peer gives no writer ID to a release that would restart a deleted share without its offset', async (t) => {
-  const { cluster, holder, id } = withSpare()
-  const old = cluster.add(withOption)
-  old.start(1, [])
-  holder.receive(stepFrom(old, Step.wantsId, undefined, 0), 'stream', old.name)
-  t.ok(holder.gossip.writerIds.all.includes(id), 'a request is refused')
-
-  const { cluster: other, heir, leaver, id: ownId } = pair()
-  intercept(heir, Step.offer, () => 'drop')
-  const finish = beginStop(other, leaver)
-  leaver.receive(stepFrom(heir, Step.claimsIds, undefined, 0), 'stream', heir.name)
-  finish()
-  t.strictSame(holders(other, ownId), [leaver.name], 'a claim only confirms the tables')
-})
