@@ -94,8 +94,9 @@ export function assignSources(
   const open: { log: Member; sources: PullSource[]; partialSource: PullSource | undefined }[] = []
   for (const [log, { offers, latestSource, isRequested }] of logs) {
     // Keep pulling a log that is being resynced from the same peer. Another peer may have garbage-collected more
-    // tombstones, which would restart the resync.
-    const isBound = latestSource !== undefined && offers.has(latestSource) && log.maxVersion < log.gcVersion
+    // tombstones, which would restart the resync. A snapshot would restart too.
+    const mustStay = log.maxVersion < log.gcVersion || log.log?.needsSnapshot === true
+    const isBound = latestSource !== undefined && offers.has(latestSource) && mustStay
     const sources = isBound ? [latestSource] : [...offers.keys()]
     const partialSource = findPartialSource(log, sources)
     if (partialSource !== undefined) partialSources.add(partialSource)

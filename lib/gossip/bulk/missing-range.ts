@@ -7,6 +7,8 @@ export interface MissingRange {
   readonly member: Member
   /** The version that the other peer has, or 0 if it needs the whole log. */
   from: number
+  /** Whether the other peer has asked for a snapshot of the log; see `state/snapshot.ts`. */
+  wantsSnapshot?: boolean
 }
 
 /** Returns the range of a log that another peer is missing, given that peer's digest entry for the log. */

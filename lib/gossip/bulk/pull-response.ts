@@ -50,7 +50,7 @@ export class PullResponse {
     const continued = needs.find(({ member, from }) => member === range?.member && from === range.from)
     if (range !== undefined && continued !== undefined) {
       this.#openBatch = unfinishedBatch
-      needs = [{ member: range.member, from: range.to }, ...needs.filter((need) => need !== continued)]
+      needs = [{ ...continued, from: range.to }, ...needs.filter((need) => need !== continued)]
     }
     this.#batches = new Batches(deps, recipient, needs)
     // Send an empty part first. The receiver starts measuring throughput when it arrives.

@@ -22,6 +22,7 @@ import { KeyedEntries, sizeOfValue, type KeyedEntriesLimits, type KeyedEntriesOw
 import { createOmission, Omissions } from './omissions.js'
 import type { EntryLimits, Omission, OmissionCause, OmissionAwareReceiver } from './omissions.js'
 import { Resync, type LogPosition } from './resync.js'
+import { Passes, plainPasses, Snapshot } from './snapshot.js'
 
 /**
  * A replica accepts at least this many bytes of table records (writes to shared maps and counters). Records that don't
@@ -93,12 +94,12 @@ export class KeyLog implements LogPosition, KeyedEntriesOwner, TimerOwner {
   highestReportedVersion = 0
   /** The latest version at which this replica was known to have all of its owner's keys. */
   completeVersion = 0
-  /**
-   * `entryArrivedAt` is the arrival time of the latest entry of any kind. `keyArrivedAt` is the arrival time of the
-   * latest entry that set or deleted a key.
-   */
+  /** The arrival time of the latest entry. */
   entryArrivedAt = -Infinity
-  keyArrivedAt = -Infinity
+  /** The version of the latest entry that set or deleted a key. Table records don't count. */
+  lastKeyVersion = 0
+  /** Counts this replica's passes over the log, while it is behind a sender. */
+  passes: Passes | undefined = undefined
   /** When this peer or another reader was last seen to be behind on this log; see `tables/retention.ts`. */
   laggedAt = -Infinity
   /**
@@ -139,6 +140,8 @@ export class KeyLog implements LogPosition, KeyedEntriesOwner, TimerOwner {
   #resyncCleanupTask: Steps | undefined
   /** Tracks the entries that weren't stored because of a size limit. Undefined until there is one. */
   #omissions: Omissions | undefined
+  /** The snapshots that are being sent, by reader. */
+  #snapshots: Map<string, Snapshot> | undefined
   /** Table records up to this version have been dropped. */
   #recordsDroppedUntil = 0
   /** Table records up to this version are being dropped. */
@@ -188,6 +191,11 @@ export class KeyLog implements LogPosition, KeyedEntriesOwner, TimerOwner {
   /** Whether this replica is still in its initial sync, and has never caught up with the whole log. */
   get isFirstCopy(): boolean {
     return !this.#hasBeenComplete
+  }
+
+  /** Whether this replica has been behind for so long that it should be sent a snapshot; see `snapshot.ts`. */
+  get needsSnapshot(): boolean {
+    return this.passes?.hasOldSource === false && this.passes.count > (this.completeVersion === 0 ? 1 : plainPasses)
   }
 
   /** The total size of values, events and table records. */
@@ -296,8 +304,16 @@ export class KeyLog implements LogPosition, KeyedEntriesOwner, TimerOwner {
     const usesSignedFormat = this.signature !== undefined || (this.keyed.isSigned && kind <= Kind.tombstone)
     const stored = usesSignedFormat ? encodeUnsigned(value, kind, deadline - now) : value
     if (kind > Kind.tombstone) this.#appendEvent(entry, stored)
-    else this.keyed.replace(before, entry, stored, 0, stored.length)
+    else this.#replace(before, entry, stored, stored.length)
     return entry
+  }
+
+  #replace(before: Entry | undefined, entry: Entry, value: BorrowedBytes, length: number): void {
+    // An omitted entry is stored as a tombstone, and a snapshot would send it as one.
+    if (this.#snapshots !== undefined && before !== undefined && this.#omissions?.get(before.version) === undefined)
+      for (const snapshot of this.#snapshots.values()) snapshot.keep(before)
+    this.keyed.replace(before, entry, value, 0, length)
+    if (!isTableKey(entry.key)) this.lastKeyVersion = entry.version
   }
 
   /**
@@ -339,7 +355,8 @@ export class KeyLog implements LogPosition, KeyedEntriesOwner, TimerOwner {
    * they stay readable but are no longer sent.
    */
   protected markAllUnconfirmed(): void {
-    this.#omissions = undefined
+    for (const reader of this.#snapshots?.keys() ?? []) this.#closeSnapshot(reader)
+    this.#omissions = this.passes = undefined
     this.#recordsDroppedUntil = this.#recordsDropTarget = this.lastAppVersion = 0
     this.keyed.markAllUnconfirmed()
     this.#clearEvents()
@@ -349,6 +366,28 @@ export class KeyLog implements LogPosition, KeyedEntriesOwner, TimerOwner {
 
   /** Signs the entries written since the last signature. Does nothing on a replica, which has no unsigned entries. */
   sign(): void {}
+
+  /**
+   * Returns a reader's snapshot, and starts one unless the reader continues where it stopped. A snapshot is also
+   * replaced once a later tombstone has been collected, because nothing might then delete a value that it has kept.
+   */
+  getSnapshot(reader: string, from: number, now: number): Snapshot {
+    let snapshot = this.#snapshots?.get(reader)
+    this.#closeSnapshot(reader)
+    this.sign()
+    if (snapshot?.position !== from || from === snapshot.version || this.gcVersion > snapshot.version)
+      snapshot = new Snapshot(from, this.maxVersion, this.eventCountField)
+    const expire = (): void => this.#closeSnapshot(reader)
+    snapshot.timer = this.#expiry.add({ expire }, now + this.limits.tombstoneGraceMs)
+    ;(this.#snapshots ??= new Map()).set(reader, snapshot)
+    return snapshot
+  }
+
+  #closeSnapshot(reader: string): void {
+    const timer = this.#snapshots?.get(reader)?.timer
+    if (timer !== undefined) this.#expiry.cancel(timer)
+    this.#snapshots?.delete(reader)
+  }
 
   /**
    * The version up to which this replica has no unknown gaps: it either has each entry, or has recorded that the entry
@@ -369,12 +408,14 @@ export class KeyLog implements LogPosition, KeyedEntriesOwner, TimerOwner {
   /**
    * Returns the version that a delta after `from` reports as the end of the log. A joining peer treats all events after
    * that version as new. If this replica is still in its initial sync, it therefore reports at least the version that
-   * the log had when this peer discovered it.
+   * the log had when this peer discovered it. Its later deltas report the highest known version, because it lacks the
+   * keys that were overwritten up to there, and the receiver could otherwise take an older copy's end as its own.
    */
   getVersionToReport(from: number, receiver: OmissionAwareReceiver | undefined): number {
     const version = this.getLastSendableVersion(from, receiver)
-    const isPartial = from === 0 && this.isFirstCopy && version === this.maxVersion
-    return isPartial ? Math.max(version, Math.min(this.discoveryVersion, this.highestReportedVersion)) : version
+    if (version !== this.maxVersion) return version
+    if (from > 0) return this.completeVersion === 0 ? Math.max(version, this.highestReportedVersion) : version
+    return this.isFirstCopy ? Math.max(version, Math.min(this.discoveryVersion, this.highestReportedVersion)) : version
   }
 
   /** Returns the last version before the log's first event, or `version` if that is lower. */
@@ -402,9 +443,11 @@ export class KeyLog implements LogPosition, KeyedEntriesOwner, TimerOwner {
     proofs?: EntryProofs,
     receiver?: OmissionAwareReceiver,
     untilVersion?: number,
+    snapshot?: Snapshot,
   ): number {
     const omissions = this.#omissions
-    const nextKeyed = this.keyed.after(from, proofs === undefined ? 'bytes' : 'text')
+    const nextCurrent = this.keyed.after(from, proofs === undefined ? 'bytes' : 'text')
+    const nextKeyed = snapshot?.merge(nextCurrent) ?? nextCurrent
     const nextEvent = this.events?.after(from) ?? noEntries
     let keyed = nextKeyed()
     let event = nextEvent()
@@ -560,6 +603,8 @@ export class KeyLog implements LogPosition, KeyedEntriesOwner, TimerOwner {
     this.#advanceVersion(to)
     this.highestReportedVersion = Math.max(this.highestReportedVersion, latest)
     if (isComplete && to >= this.highestReportedVersion) this.completeVersion = to
+    if (this.maxVersion >= this.highestReportedVersion) this.passes = undefined
+    else (this.passes ??= new Passes()).update(this.maxVersion, this.highestReportedVersion)
     if (eventSequence === undefined || to < this.maxVersion) return
     // End a resync only once it has reached the highest reported version. Senders skip overwritten entries, so before
     // that, a key that hasn't arrived may have been overwritten rather than deleted.
@@ -578,6 +623,11 @@ export class KeyLog implements LogPosition, KeyedEntriesOwner, TimerOwner {
    */
   expectEventsAfter(count: number): void {
     this.#expectEventsAfterSequence = Math.min(this.#expectEventsAfterSequence, count)
+  }
+
+  /** Records that a complete replica at version `latest` has no keys after `lastKeyVersion`. */
+  onKeysEnd(lastKeyVersion: number, latest: number): void {
+    if (this.maxVersion >= lastKeyVersion && latest >= this.highestReportedVersion) this.completeVersion = latest
   }
 
   #advanceVersion(to: number): void {
@@ -622,12 +672,11 @@ export class KeyLog implements LogPosition, KeyedEntriesOwner, TimerOwner {
       entry.deadline = now + this.limits.tombstoneGraceMs
     }
     const hasValue = entry.kind === Kind.set || this.signature !== undefined
-    keyed.replace(before, entry, stored, 0, hasValue ? length : 0)
+    this.#replace(before, entry, stored, hasValue ? length : 0)
     this.#expiry.addStepBudget(estimateCleanupSteps(key))
     if (isRepeated && hadValue) return
     if (key === '') this.listener.peerEntry(this, entry)
     else if (!isTableKey(key)) {
-      this.keyArrivedAt = now
       if (entry.kind === Kind.set) this.listener.changed(this, entry, value)
       else if (hadValue) this.listener.removed(this, key)
     } else if (entry.kind === Kind.set) this.listener.tableRecord(this, entry)
