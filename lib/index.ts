@@ -8,6 +8,7 @@ import type { RejectionCode } from './common/pure/rejection-code.js'
 import type {
   FailedJob,
   Heard,
+  JoinedOptions,
   Known,
   PeerInfo,
   Rejection,
@@ -67,6 +68,7 @@ export type {
   FailedJob,
   Heard,
   HearHandler,
+  JoinedOptions,
   Known,
   KnowHandler,
   PeerInfo,

@@ -20,7 +20,7 @@ export function createTrafficCounters(): Record<TrafficClass, TrafficCounter> {
 }
 
 /** Internal events (`Notice`) of these kinds must not be delivered before the pending key changes of any peer. */
-const globallyOrderedNotices: ReadonlySet<Notice['kind']> = new Set(['joined', 'omitted'])
+const globallyOrderedNotices: ReadonlySet<Notice['kind']> = new Set(['joined', 'synced', 'omitted'])
 
 const noEffects: Effects = { sends: [], notices: [], links: undefined, drops: [] }
 

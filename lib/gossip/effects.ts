@@ -87,6 +87,8 @@ export type Notice =
    * peers.
    */
   | { readonly kind: 'joined' }
+  /** Settles `joined()`. After a failure, the peer keeps trying. */
+  | { readonly kind: 'synced'; readonly result: 'complete' | 'rejected' | 'timeout' }
   /** This peer found no cluster to copy, and founded one. `unanswered` lists the seeds that never responded. */
   | { readonly kind: 'founded'; readonly unanswered: readonly string[] }
   /**

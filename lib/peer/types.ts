@@ -50,6 +50,17 @@ export interface SayOptions {
   readonly newcomers?: boolean | undefined
 }
 
+/** Options for {@link Telepathine.joined}. */
+export interface JoinedOptions {
+  /**
+   * The total time to wait, in milliseconds. `0` and `Infinity` mean no limit. By default, the wait ends after 90
+   * seconds in which no data has arrived.
+   */
+  readonly timeout?: number | undefined
+  /** Aborts the wait, but not the join. */
+  readonly signal?: AbortSignal | undefined
+}
+
 /** Options for {@link Telepathine.stop}. */
 export interface StopOptions {
   /**
