@@ -1,10 +1,12 @@
+import { TelepathineError } from '../common/errors.js'
 import type { SeedResult } from '../common/seed-hints.js'
 import type { Clock } from '../common/time/clock.js'
 import type { Gossip } from '../gossip/gossip.js'
 import { seedFunctionName } from '../gossip/joining/seeds.js'
+import { ipFamily, isLoopback, parseAddress } from '../net/address/address.js'
 import type { Transport } from '../net/transport.js'
 import { findOwnAddress } from './auto-address.js'
-import { SeedAddresses, type SeedFunction } from './seed-addresses.js'
+import { parseSeed, SeedAddresses, type SeedFunction } from './seed-addresses.js'
 import { SeedFunctionPoller } from './seed-function-poller.js'
 import { SeedLookups } from './seed-lookups.js'
 
@@ -24,6 +26,8 @@ interface SeedDiscoveryDeps {
   kick(): void
   /** Called when the seed function fails. */
   onError(error: Error): void
+  /** Called when a lookup shows that the peer is misconfigured, and must not join. */
+  onMisconfigured(error: Error): void
 }
 
 /**
@@ -57,6 +61,7 @@ export class SeedDiscovery {
    */
   add(seed: unknown, name: string): boolean {
     const { gossip, clock } = this.#deps
+    this.checkSeeds(name, [parseSeed(seed)])
     const address = this.#seeds.add(seed)
     if (this.#seeds.isOwn(address, name)) return false
     this.#lookups?.watch(address)
@@ -68,6 +73,27 @@ export class SeedDiscovery {
     const added = gossip.seeds.add(address, 'added', clock.now())
     this.#deps.kick()
     return added && state === undefined
+  }
+
+  /**
+   * Rejects a seed on another machine if the peer's `name` is a loopback address, because nobody there could dial the
+   * peer. A loopback seed is always accepted, because it can be a tunnel or an entry of the address map.
+   *
+   * @throws TelepathineError `ERR_ADDRESS`
+   */
+  checkSeeds(name: string, seeds: readonly string[] = this.#seeds.all()): void {
+    if (!isLoopback(parseAddress(name).host)) return
+    const remote = seeds.find((seed) => {
+      const { host } = this.#seeds.dialTarget(seed)
+      if (isLoopback(parseAddress(seed).host) || isLoopback(host) || ipFamily(host) === 0) return false
+      return this.#deps.transport.isLocalHost?.(host) === false
+    })
+    if (remote === undefined) return
+    const cause = `the seed ${remote} is on another machine, which cannot reach this peer at ${parseAddress(name).host}`
+    throw new TelepathineError(
+      'ERR_ADDRESS',
+      `${cause}: set the address option to this machine's address, or to 'auto'`,
+    )
   }
 
   /** Detects this peer's address for `address: 'auto'`. See {@link findOwnAddress}. */
@@ -91,6 +117,13 @@ export class SeedDiscovery {
       gossip.seeds.isLookingUp = busy.names || busy.function
     }
     const onAddresses = (seed: string, addresses: readonly string[]): void => {
+      try {
+        // A later change in DNS or a registry must not stop a peer that has already joined.
+        const isMapped = seed !== seedFunctionName && isLoopback(parseAddress(seed).host)
+        if (!gossip.view.hasJoined && !isMapped) this.checkSeeds(name, addresses)
+      } catch (error) {
+        return this.#deps.onMisconfigured(error as Error)
+      }
       this.#wasResolvedToSelf ||= addresses.includes(name)
       this.#hasFunctionResult ||= seed === seedFunctionName
       gossip.seeds.list(seed, addresses, clock.now())
