@@ -12,7 +12,8 @@ t.setTimeout(fileTimeoutMs)
 const load = async (commit?: string): Promise<typeof present> =>
   import(pathToFileURL(join(await releasedPackage(commit), 'dist/lib/index.js')).href)
 const previous = await load()
-const tooOld = await load(releases.find(({ version }) => version === '1.9.0')!.commit)
+const loadVersion = (wanted: string) => load(releases.find(({ version }) => version === wanted)!.commit)
+const tooOld = await loadVersion('1.9.0')
 
 async function start(t: Test, release: typeof present, seed?: { name: string }, network?: string) {
   const warnings: string[] = []
@@ -34,12 +35,29 @@ t.test('a peer whose seed is too old stays incomplete, and reports the upgrade s
   t.strictSame([peer.isComplete, reports().length], [false, 1])
 })
 
-t.test('a running peer reports an old peer that joins it', async (t) => {
+for (const version of ['1.0.0', '1.6.0', '1.9.0']) {
+  t.test(`both sides keep reporting a ${version} peer that joins a running cluster`, async (t) => {
+    const seed = await start(t, present)
+    await seed.peer.joined()
+    const old = await start(t, await loadVersion(version), seed)
+    await until(() => seed.rejections.length > 2 && old.rejections.length > 2)
+    t.match(
+      [seed.rejections.at(-1), old.rejections.at(-1)],
+      [{ code: 'cluster:release' }, { reason: /another version/ }],
+    )
+    t.strictSame([seed.peer.isComplete, seed.reports().length], [true, 1])
+  })
+}
+
+t.test('an old peer gets the data, so that it does not overwrite it, and is reported even if it exits', async (t) => {
   const seed = await start(t, present)
   await seed.peer.joined()
-  await start(t, tooOld, seed)
+  seed.peer.map('m').set('admins', ['ada'])
+  const { peer: old } = await start(t, tooOld, seed)
+  await old.joined()
+  t.strictSame(old.map('m').get('admins'), ['ada'])
+  await old.stop()
   await until(() => seed.reports().length > 0)
-  t.strictSame([seed.peer.isComplete, seed.reports().length], [true, 1])
 })
 
 t.test('a peer that joins through the previous release stays incomplete until an old member leaves', async (t) => {
@@ -49,12 +67,13 @@ t.test('a peer that joins through the previous release stays incomplete until an
   old.peer.map('m').set('kept', 1)
   await until(() => seed.peer.map('m').has('kept'))
   const { peer, reports } = await start(t, present, seed)
-  await peer.joined()
+  await t.rejects(peer.joined(), { code: 'ERR_DENIED', message: /upgrade all peers to 2\.0\.0/ })
   t.strictSame([peer.isComplete, reports().length], [false, 1])
   const response = await fetch(`http://${peer.name}/readyz`)
   t.match([response.status, await response.text()], [503, /1\.9\.0 or earlier; upgrade all peers to 2\.0\.0/])
   await old.peer.stop()
   await until(() => peer.isComplete)
+  await peer.joined()
   t.equal(peer.map('m').get('kept'), 1)
 })
 

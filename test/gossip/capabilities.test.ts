@@ -134,5 +134,5 @@ t.test('messages and sections of unknown kinds are counted in the stats instead 
 
 t.test('this release announces the extensions that peers check for, under a system key', async (t) => {
   t.equal(systemKey('v'), capabilitiesKey)
-  t.same([...localCapabilities.additions], ['pulls', 'v2'])
+  t.same([...localCapabilities.additions], ['pulls', 'v2', 'snapshots'])
 })
