@@ -92,15 +92,11 @@ export function assignSources(
   }
   const partialSources = new Set<PullSource>()
   const open: { log: Member; sources: PullSource[]; partialSource: PullSource | undefined }[] = []
-  for (const [log, { offers, latestSource, isRequested }] of logs) {
-    // Keep pulling a log that is being resynced from the same peer. Another peer may have garbage-collected more
-    // tombstones, which would restart the resync. A snapshot would restart too.
-    const mustStay = log.maxVersion < log.gcVersion || log.log?.needsSnapshot === true
-    const isBound = latestSource !== undefined && offers.has(latestSource) && mustStay
-    const sources = isBound ? [latestSource] : [...offers.keys()]
+  for (const [log, wanted] of logs) {
+    const sources = getEligibleSources(log, wanted)
     const partialSource = findPartialSource(log, sources)
     if (partialSource !== undefined) partialSources.add(partialSource)
-    if (!isRequested) open.push({ log, sources, partialSource })
+    if (!wanted.isRequested) open.push({ log, sources, partialSource })
   }
   for (const { log, sources, partialSource } of open) {
     if (partialSource === undefined) continue
@@ -117,6 +113,18 @@ export function assignSources(
     assign(log, sources.filter(isFree).sort((a, b) => countOf(a) - countOf(b) || speedOf(b) - speedOf(a))[0])
   }
   return assigned
+}
+
+/**
+ * Returns the peers that a log can be pulled from next. A snapshot must come from a single peer that supports them. So
+ * must a resync, because another peer may have garbage-collected more tombstones, which would restart it.
+ */
+function getEligibleSources(owner: Member, { offers, latestSource }: WantedLog): PullSource[] {
+  const all = [...offers.keys()]
+  const isResyncing = owner.maxVersion < owner.gcVersion
+  const capable = owner.log?.needsSnapshot === true ? all.filter(({ member }) => member.sendsSnapshots) : []
+  if (latestSource !== undefined && (isResyncing ? all : capable).includes(latestSource)) return [latestSource]
+  return capable.length > 0 ? capable : all
 }
 
 /**

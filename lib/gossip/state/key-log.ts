@@ -21,8 +21,9 @@ import type { Expiry, Timer, TimerOwner } from './expiry.js'
 import { KeyedEntries, sizeOfValue, type KeyedEntriesLimits, type KeyedEntriesOwner } from './keyed-entries.js'
 import { createOmission, Omissions } from './omissions.js'
 import type { EntryLimits, Omission, OmissionCause, OmissionAwareReceiver } from './omissions.js'
+import { Passes } from './passes.js'
 import { Resync, type LogPosition } from './resync.js'
-import { Passes, plainPasses, Snapshot } from './snapshot.js'
+import { Snapshots, type Snapshot } from './snapshot.js'
 
 /**
  * A replica accepts at least this many bytes of table records (writes to shared maps and counters). Records that don't
@@ -90,12 +91,16 @@ export class KeyLog implements LogPosition, KeyedEntriesOwner, TimerOwner {
   firstUndeliveredSequence = Infinity
   /** The latest expiry time of any event received. */
   latestEventDeadline = -Infinity
-  /** The highest version that any sender has reported. The replica is complete when it reaches this version. */
+  /**
+   * The highest version that any sender has reported. A sender skips an entry only if it has been replaced by one up to
+   * this version, so the replica has every key when it reaches it.
+   */
   highestReportedVersion = 0
   /** The latest version at which this replica was known to have all of its owner's keys. */
   completeVersion = 0
-  /** The arrival time of the latest entry. */
+  /** When the latest entry arrived, and which peer sent it. */
   entryArrivedAt = -Infinity
+  latestSender = ''
   /** The version of the latest entry that set or deleted a key. Table records don't count. */
   lastKeyVersion = 0
   /** Counts this replica's passes over the log, while it is behind a sender. */
@@ -140,8 +145,7 @@ export class KeyLog implements LogPosition, KeyedEntriesOwner, TimerOwner {
   #resyncCleanupTask: Steps | undefined
   /** Tracks the entries that weren't stored because of a size limit. Undefined until there is one. */
   #omissions: Omissions | undefined
-  /** The snapshots that are being sent, by reader. */
-  #snapshots: Map<string, Snapshot> | undefined
+  #snapshots: Snapshots | undefined
   /** Table records up to this version have been dropped. */
   #recordsDroppedUntil = 0
   /** Table records up to this version are being dropped. */
@@ -193,9 +197,16 @@ export class KeyLog implements LogPosition, KeyedEntriesOwner, TimerOwner {
     return !this.#hasBeenComplete
   }
 
-  /** Whether this replica has been behind for so long that it should be sent a snapshot; see `snapshot.ts`. */
+  /** Whether this replica should be sent a snapshot. One that has never had all keys needs it after a single pass. */
   get needsSnapshot(): boolean {
-    return this.passes?.hasOldSource === false && this.passes.count > (this.completeVersion === 0 ? 1 : plainPasses)
+    return (
+      this.passes !== undefined && (this.completeVersion === 0 ? this.passes.finished > 0 : this.passes.needsSnapshot)
+    )
+  }
+
+  /** Whether the log is known to have every key that its owner had at `maxVersion`. */
+  get isConsistent(): boolean {
+    return this.#isComplete && this.completeVersion >= this.maxVersion
   }
 
   /** The total size of values, events and table records. */
@@ -311,7 +322,7 @@ export class KeyLog implements LogPosition, KeyedEntriesOwner, TimerOwner {
   #replace(before: Entry | undefined, entry: Entry, value: BorrowedBytes, length: number): void {
     // An omitted entry is stored as a tombstone, and a snapshot would send it as one.
     if (this.#snapshots !== undefined && before !== undefined && this.#omissions?.get(before.version) === undefined)
-      for (const snapshot of this.#snapshots.values()) snapshot.keep(before)
+      this.#snapshots.keep(before)
     this.keyed.replace(before, entry, value, 0, length)
     if (!isTableKey(entry.key)) this.lastKeyVersion = entry.version
   }
@@ -355,7 +366,7 @@ export class KeyLog implements LogPosition, KeyedEntriesOwner, TimerOwner {
    * they stay readable but are no longer sent.
    */
   protected markAllUnconfirmed(): void {
-    for (const reader of this.#snapshots?.keys() ?? []) this.#closeSnapshot(reader)
+    this.#snapshots?.clear()
     this.#omissions = this.passes = undefined
     this.#recordsDroppedUntil = this.#recordsDropTarget = this.lastAppVersion = 0
     this.keyed.markAllUnconfirmed()
@@ -367,26 +378,8 @@ export class KeyLog implements LogPosition, KeyedEntriesOwner, TimerOwner {
   /** Signs the entries written since the last signature. Does nothing on a replica, which has no unsigned entries. */
   sign(): void {}
 
-  /**
-   * Returns a reader's snapshot, and starts one unless the reader continues where it stopped. A snapshot is also
-   * replaced once a later tombstone has been collected, because nothing might then delete a value that it has kept.
-   */
-  getSnapshot(reader: string, from: number, now: number): Snapshot {
-    let snapshot = this.#snapshots?.get(reader)
-    this.#closeSnapshot(reader)
-    this.sign()
-    if (snapshot?.position !== from || from === snapshot.version || this.gcVersion > snapshot.version)
-      snapshot = new Snapshot(from, this.maxVersion, this.eventCountField)
-    const expire = (): void => this.#closeSnapshot(reader)
-    snapshot.timer = this.#expiry.add({ expire }, now + this.limits.tombstoneGraceMs)
-    ;(this.#snapshots ??= new Map()).set(reader, snapshot)
-    return snapshot
-  }
-
-  #closeSnapshot(reader: string): void {
-    const timer = this.#snapshots?.get(reader)?.timer
-    if (timer !== undefined) this.#expiry.cancel(timer)
-    this.#snapshots?.delete(reader)
+  get snapshots(): Snapshots {
+    return (this.#snapshots ??= new Snapshots(this, this.#expiry, this.limits.tombstoneGraceMs))
   }
 
   /**
@@ -406,16 +399,13 @@ export class KeyLog implements LogPosition, KeyedEntriesOwner, TimerOwner {
   }
 
   /**
-   * Returns the version that a delta after `from` reports as the end of the log. A joining peer treats all events after
-   * that version as new. If this replica is still in its initial sync, it therefore reports at least the version that
-   * the log had when this peer discovered it. Its later deltas report the highest known version, because it lacks the
-   * keys that were overwritten up to there, and the receiver could otherwise take an older copy's end as its own.
+   * Returns the version that a delta after `from` reports as the end of the log. A replica that is behind lacks the keys
+   * that were rewritten up to `highestReportedVersion`, and so does anyone who copies it. If it reported only its own
+   * version, the receiver could reach the end of another, older replica, and conclude that it has every key.
    */
   getVersionToReport(from: number, receiver: OmissionAwareReceiver | undefined): number {
     const version = this.getLastSendableVersion(from, receiver)
-    if (version !== this.maxVersion) return version
-    if (from > 0) return this.completeVersion === 0 ? Math.max(version, this.highestReportedVersion) : version
-    return this.isFirstCopy ? Math.max(version, Math.min(this.discoveryVersion, this.highestReportedVersion)) : version
+    return version === this.maxVersion ? Math.max(version, this.highestReportedVersion) : version
   }
 
   /** Returns the last version before the log's first event, or `version` if that is lower. */
@@ -429,10 +419,9 @@ export class KeyLog implements LogPosition, KeyedEntriesOwner, TimerOwner {
   /**
    * Writes the records after `from`, stopping before the writer reaches offset `end`. With `atLeastOne`, the first is
    * written regardless of its size. Signed logs require `proofs`. Entries that exceed the receiver's size limits are
-   * replaced with placeholders.
+   * replaced with placeholders. `until` is the last version to write, or a snapshot to write instead of the log.
    *
-   * @returns the version reached: {@link KeyLog.getLastSendableVersion} or `untilVersion` if all fit, `from` if none
-   *   did
+   * @returns the version reached: {@link KeyLog.getLastSendableVersion} or `until` if all fit, `from` if none did
    */
   writeRecords(
     writer: Writer,
@@ -442,18 +431,18 @@ export class KeyLog implements LogPosition, KeyedEntriesOwner, TimerOwner {
     now: number,
     proofs?: EntryProofs,
     receiver?: OmissionAwareReceiver,
-    untilVersion?: number,
-    snapshot?: Snapshot,
+    until: number | Snapshot = Infinity,
   ): number {
     const omissions = this.#omissions
     const nextCurrent = this.keyed.after(from, proofs === undefined ? 'bytes' : 'text')
-    const nextKeyed = snapshot?.merge(nextCurrent) ?? nextCurrent
+    const nextKeyed = typeof until === 'number' ? nextCurrent : until.merge(nextCurrent)
     const nextEvent = this.events?.after(from) ?? noEntries
     let keyed = nextKeyed()
     let event = nextEvent()
     let last = from
     let reached = this.getLastSendableVersion(from, receiver)
-    if (untilVersion !== undefined && untilVersion < reached) reached = untilVersion
+    const untilVersion = typeof until === 'number' ? until : until.version
+    if (untilVersion < reached) reached = untilVersion
     for (;;) {
       const entry = keyed === undefined ? event : event === undefined || keyed.version < event.version ? keyed : event
       if (entry === undefined || entry.version > reached) break
@@ -605,10 +594,14 @@ export class KeyLog implements LogPosition, KeyedEntriesOwner, TimerOwner {
     if (isComplete && to >= this.highestReportedVersion) this.completeVersion = to
     if (this.maxVersion >= this.highestReportedVersion) this.passes = undefined
     else (this.passes ??= new Passes()).update(this.maxVersion, this.highestReportedVersion)
-    if (eventSequence === undefined || to < this.maxVersion) return
+    if (eventSequence !== undefined && to === this.maxVersion) this.#onEndReached(eventSequence)
+    this.#snapshots?.freeze()
+  }
+
+  #onEndReached(eventSequence: number): void {
     // End a resync only once it has reached the highest reported version. Senders skip overwritten entries, so before
     // that, a key that hasn't arrived may have been overwritten rather than deleted.
-    if (this.#resync?.isRunning === true && to >= this.highestReportedVersion) {
+    if (this.#resync?.isRunning === true && this.maxVersion >= this.highestReportedVersion) {
       this.#resync.end()
       this.#expiry.slices.add((this.#resyncCleanupTask = this.#removeUnconfirmed(this.#resync)))
     }
@@ -625,7 +618,10 @@ export class KeyLog implements LogPosition, KeyedEntriesOwner, TimerOwner {
     this.#expectEventsAfterSequence = Math.min(this.#expectEventsAfterSequence, count)
   }
 
-  /** Records that a complete replica at version `latest` has no keys after `lastKeyVersion`. */
+  /**
+   * Records that a complete replica at version `latest` has no keys after `lastKeyVersion`. If this replica is behind
+   * only in events and table records, it has every key.
+   */
   onKeysEnd(lastKeyVersion: number, latest: number): void {
     if (this.maxVersion >= lastKeyVersion && latest >= this.highestReportedVersion) this.completeVersion = latest
   }

@@ -210,6 +210,14 @@ export function copyValue(entry: Entry): Uint8Array {
   return entry.chunk === undefined ? noBytes : entry.chunk.bytes.slice(entry.offset, valueEnd(entry, entry.chunk))
 }
 
+/** Copies an entry's value out of a chunk that is much larger, so that the entry doesn't keep that chunk in memory. */
+export function detachValue(entry: Entry): void {
+  const { chunk, offset, length } = entry
+  if (chunk === undefined || 2 * length >= chunk.bytes.length) return
+  entry.chunk = createChunk(chunk.bytes.slice(offset, offset + length), chunk.signed)
+  entry.offset = 0
+}
+
 /** Size of an entry's value, without its proof. */
 export function valueLength(entry: Entry): number {
   return entry.chunk === undefined ? 0 : valueEnd(entry, entry.chunk) - entry.offset
