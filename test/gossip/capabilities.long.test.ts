@@ -14,11 +14,13 @@ const load = async (commit?: string): Promise<typeof present> =>
 const previous = await load()
 const loadVersion = (wanted: string) => load(releases.find(({ version }) => version === wanted)!.commit)
 const tooOld = await loadVersion('1.9.0')
+const oldest = await loadVersion('1.0.0')
 
 async function start(t: Test, release: typeof present, seed?: { name: string }, network?: string) {
   const warnings: string[] = []
   const logger = { warn: (line: string) => void warnings.push(line), info() {} }
-  const peer = new release.Telepathine(0, seed ? [seed.name] : [], { logger, network, http: true })
+  const options = release === oldest ? {} : { logger, network, http: true }
+  const peer = new release.Telepathine(0, seed ? [seed.name] : [], options)
   const rejections: present.Rejection[] = []
   peer.on('peer:rejected', (rejection) => rejections.push(rejection))
   t.teardown(() => peer.stop())
