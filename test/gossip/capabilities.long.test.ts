@@ -42,11 +42,9 @@ for (const version of ['1.0.0', '1.6.0', '1.9.0']) {
     const seed = await start(t, present)
     await seed.peer.joined()
     const old = await start(t, await loadVersion(version), seed)
-    await until(() => seed.rejections.length > 2 && old.rejections.length > 2)
-    t.match(
-      [seed.rejections.at(-1), old.rejections.at(-1)],
-      [{ code: 'cluster:release' }, { reason: /another version/ }],
-    )
+    await until(() => seed.peer.rejections > 2 && old.peer.rejections > 2)
+    t.ok(seed.rejections.some(({ code }) => code === 'cluster:release'))
+    t.ok(old.rejections.some(({ reason }) => reason === 'another version'))
     t.strictSame([seed.peer.isComplete, seed.reports().length], [true, 1])
   })
 }

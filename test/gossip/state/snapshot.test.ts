@@ -107,6 +107,20 @@ t.test('a lagging relay freezes its snapshot when it has every key, even if it t
   t.strictSame([log.valuesAt(2), log.all[2]!.space!.isConsistent], [before, true])
 })
 
+t.test('a snapshot does not bring back a key whose tombstone has been collected', async (t) => {
+  const log = new Replicas()
+  log.set('a', 'deleted')
+  const open = (): Snapshot => log.owner.space!.snapshots.open(log.all[1]!.name, 0, log.now)
+  open()
+  log.delete('deleted')
+  for (let i = 0; i < 2; i++) {
+    log.wait(graceMs / stepMs - 1)
+    open()
+  }
+  while (log.send(0, 1, Infinity, 'snapshot'));
+  t.strictSame(Object.keys(log.valuesAt(1)), ['first', 'a'])
+})
+
 t.test('a snapshot is discarded if its reader stops using it', async (t) => {
   const log = new Replicas()
   log.set('a', 'b')
