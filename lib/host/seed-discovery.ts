@@ -193,18 +193,41 @@ export class SeedDiscovery {
     return this.#poller?.isStopping === false ? this.#poller.result : undefined
   }
 
+  /** The error of the latest seed function call, if it failed. */
+  get functionError(): Error | undefined {
+    return this.#poller?.error
+  }
+
+  /** Returns why DNS hasn't responded to the latest lookup of a seed's hostname, if it hasn't. */
+  lookupErrorOf(seed: string): string | undefined {
+    return this.#lookups?.errors.get(seed)
+  }
+
   get hasFunction(): boolean {
     return this.#seeds.hasFunction
   }
 
   /**
    * How long the peer called `name` must wait before it founds a cluster, if no seed responds. It needn't wait if it is
-   * one of its own seeds, or if the seeds are known to list nobody. The delay is infinite while discovery is down.
+   * one of its own seeds, or if the seeds are known to list nobody. The delay is infinite while discovery is failing,
+   * because the peer then can't ask the peers that may have the cluster's state.
    */
   foundingDelayMs(name: string): number {
+    if (this.#isFailing) return Infinity
     if (this.listsPeer(name)) return 0
-    if (this.#lookups?.hasResponded === false || this.#poller?.hasResponded === false) return Infinity
     return this.addresses().every((seed) => this.addressesOf(seed).length === 0) ? 0 : silentSeedsDelayMs
+  }
+
+  /**
+   * Whether the seed function or DNS isn't responding. Some resolvers fail for the name of a host that is down, so DNS
+   * errors are ignored once a seed has been reached.
+   */
+  get #isFailing(): boolean {
+    if (this.#poller?.isResponding === false) return true
+    if (!this.#lookups?.errors.size) return false
+    const { view } = this.#deps.gossip
+    const isReached = (address: string): boolean => view.isJoined(address) && !this.isOwn(address, view.name)
+    return !this.addresses().some((seed) => this.addressesOf(seed).some(isReached))
   }
 
   /** Whether any seed has ever used a hostname other than `localhost`. */

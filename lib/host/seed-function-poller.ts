@@ -44,8 +44,10 @@ export class SeedFunctionPoller {
   /** The result of the last successful call, excluding the peer's own addresses. */
   addresses: readonly string[] = []
   result: SeedResult = 'failed'
-  /** Whether a call has returned a list, or has found that DNS has no such record. */
-  hasResponded = false
+  /** Whether the latest call has returned a list, or has found that DNS has no such record. */
+  isResponding = false
+  /** The error of the latest call, if it failed. */
+  error: Error | undefined
   /**
    * Whether the peer is shutting down. Failures aren't reported then, because the queue that the seed function queries
    * may be closed.
@@ -58,7 +60,6 @@ export class SeedFunctionPoller {
   #callsMissingSelf = 0
   /** When `queue.peers()` started listing this peer's name more than once, or Infinity if it doesn't. */
   #listedTwiceSince = Infinity
-  #hasFailed = false
   #hasSucceeded = false
   #isPollingStopped = false
   /** The delay before the next retry. These faster retries are used only until a call has succeeded. */
@@ -115,7 +116,6 @@ export class SeedFunctionPoller {
     this.#unsubscribeHints()
     this.#pendingCall = undefined
     this.#hasSucceeded ||= Array.isArray(outcome)
-    this.hasResponded ||= Array.isArray(outcome) || isMissingRecord(outcome.error)
     this.#deps.setBusy(!this.#hasSucceeded && !this.#isPollingStopped)
     if (call.isOutdated) this.refresh()
     else if (!this.#hasSucceeded && !this.#isPollingStopped && this.#retryDelayMs < seedPollIntervalMs / 2) {
@@ -123,7 +123,8 @@ export class SeedFunctionPoller {
       this.#retryDelayMs *= 2
     }
     if (!Array.isArray(outcome)) return this.#handleFailure(outcome.error)
-    this.#hasFailed = false
+    this.isResponding = true
+    this.error = undefined
     const isUnlisted = hints.length > 0 && ![outcome, ...hints.map(({ peers }) => peers)].flat().includes(name)
     this.#callsMissingSelf = isUnlisted ? this.#callsMissingSelf + 1 : 0
     const isDuplicate = hints.some(({ peers }) => peers.indexOf(name) !== peers.lastIndexOf(name))
@@ -136,18 +137,19 @@ export class SeedFunctionPoller {
   }
 
   #handleFailure(cause: unknown): void {
+    this.isResponding = isMissingRecord(cause)
     if (this.isStopping) return
     this.result = 'failed'
     this.#callsMissingSelf = 0
-    if (this.#hasFailed) return
-    this.#hasFailed = true
-    this.#deps.onError(seedFunctionError(cause))
+    const isFirstFailure = this.error === undefined
+    this.error = seedFunctionError(cause)
+    if (isFirstFailure) this.#deps.onError(this.error)
   }
 }
 
 /**
  * Whether a DNS query such as `resolveSrv` has thrown because the name has no records, which is how DNS returns an
- * empty list. The same code from `getaddrinfo` means that the function couldn't reach its registry.
+ * empty list. The same code from `getaddrinfo` can mean that the function couldn't reach its registry.
  */
 function isMissingRecord(error: unknown): boolean {
   const isQuery = error instanceof Error && 'syscall' in error && String(error.syscall).startsWith('query')
@@ -157,5 +159,9 @@ function isMissingRecord(error: unknown): boolean {
 /** Creates the error for a failed call to the seed function. */
 export function seedFunctionError(cause: unknown): TelepathineError {
   const reason = cause instanceof Error ? cause.message : describeValue(cause)
-  return new TelepathineError('ERR_ADDRESS', `the seed function failed: ${reason}`, { cause })
+  const isUnknownName = errorCodeOf(cause) === 'ENOTFOUND' && !isMissingRecord(cause)
+  const remedy = isUnknownName
+    ? '; if that name lists the peers, catch ENOTFOUND and return [], so that the first peer can start'
+    : ''
+  return new TelepathineError('ERR_ADDRESS', `the seed function failed: ${reason}${remedy}`, { cause })
 }

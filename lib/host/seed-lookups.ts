@@ -2,7 +2,7 @@
 import { isIP } from 'node:net'
 import type { Clock } from '../common/time/clock.js'
 import { createDebug } from '../common/debug.js'
-import { errorCodeOf } from '../common/thrown.js'
+import { errorCodeOf, toError } from '../common/thrown.js'
 import { formatAddress, parseAddress, parseHost } from '../net/address/address.js'
 import type { Transport } from '../net/transport.js'
 import type { SeedAddresses } from './seed-addresses.js'
@@ -58,8 +58,11 @@ export class SeedLookups {
   readonly #resolvedSeeds = new Map<string, readonly string[]>()
   /** Seeds that have never resolved, each with a function that cancels its next retry. */
   readonly #unresolvedSeeds = new Map<string, (() => void) | undefined>()
-  /** The seeds whose hostname doesn't exist, according to DNS. */
-  readonly #unknownNames = new Set<string>()
+  /**
+   * Why DNS hasn't responded to the latest lookup of each seed. A response that the name doesn't exist isn't an error,
+   * because that is how DNS returns an empty list.
+   */
+  readonly errors = new Map<string, string>()
   #cancelTimer: (() => void) | undefined
   #sinceFullPollMs = 0
   #isPollingStopped = false
@@ -84,11 +87,6 @@ export class SeedLookups {
   /** Returns the latest addresses of a seed's hostname, or undefined if the seed isn't being looked up. */
   addressesOf(seed: string): readonly string[] | undefined {
     return this.#resolvedSeeds.get(seed) ?? (this.#unresolvedSeeds.has(seed) ? [] : undefined)
-  }
-
-  /** Whether DNS has responded for every hostname, with either addresses or "not found". */
-  get hasResponded(): boolean {
-    return [...this.#unresolvedSeeds.keys()].every((seed) => this.#unknownNames.has(seed))
   }
 
   #poll(): void {
@@ -125,17 +123,19 @@ export class SeedLookups {
     let addresses: string[] | undefined
     const isFirst = !this.#resolvedSeeds.has(seed) && !this.#unresolvedSeeds.has(seed)
     if (isFirst) this.#unresolvedSeeds.set(seed, undefined)
+    if (isFirst) this.errors.set(seed, 'no response')
     this.#pendingSeeds.add(seed)
     this.#updateBusyState()
     try {
       const hosts = (await transport.addressesOf?.(host)) ?? []
       addresses = hosts.map((each) => formatAddress(parseHost(each), port))
+      this.errors.delete(seed)
     } catch (error) {
       log('%s cannot look up %s: %s', name, host, error)
-      if (errorCodeOf(error) === 'ENOTFOUND') this.#unknownNames.add(seed)
+      if (errorCodeOf(error) === 'ENOTFOUND') this.errors.delete(seed)
+      else this.errors.set(seed, toError(error).message)
     }
     this.#pendingSeeds.delete(seed)
-    if (addresses?.length === 0) this.#unknownNames.add(seed)
     if (addresses?.length) {
       this.#resolvedSeeds.set(seed, addresses)
       this.#unresolvedSeeds.delete(seed)
