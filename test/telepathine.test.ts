@@ -390,7 +390,7 @@ t.test('joined() resolves after the initial sync, and rejects if the peer stops'
   await world.stop()
 })
 
-t.test('joined() waits for a seed added with addPeer(), and gives up on an unreachable seed after 5 s', async (t) => {
+t.test('joined() waits for a seed added with addPeer()', async (t) => {
   const { world, a } = await pair()
   a.set('key', 1)
   const c = world.peer(9_100).start()
@@ -398,10 +398,6 @@ t.test('joined() waits for a seed added with addPeer(), and gives up on an unrea
   c.addPeer(a.name)
   await world.settle(c.joined())
   t.equal(c.getRemote(a.name, 'key'), 1)
-  const alone = world.peer(9_200, [':9300']).start()
-  const began = world.now
-  await world.settle(alone.joined())
-  t.equal(Math.round((world.now - began) / 1_000), 5)
   await world.stop()
 })
 

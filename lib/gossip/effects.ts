@@ -83,12 +83,12 @@ export type Notice =
   | { readonly kind: 'rejected'; readonly from: string; readonly reason: string; readonly code: RejectionCode }
   | { readonly kind: 'drain' }
   /**
-   * This peer has joined: it has received the state that the cluster had when this peer arrived, or it found no other
-   * peers.
+   * Layers can stop waiting for the initial sync, because it has finished or has stalled for a few seconds. This is
+   * when `hasJoined` becomes true, whereas `joined()` waits for `synced`.
    */
   | { readonly kind: 'joined' }
-  /** Settles `joined()`. After a failure, the peer keeps trying. */
-  | { readonly kind: 'synced'; readonly result: 'complete' | 'rejected' | 'timeout' }
+  /** This peer is complete: it has received the state that the cluster had when it arrived, or has founded one. */
+  | { readonly kind: 'synced' }
   /** This peer found no cluster to copy, and founded one. `unanswered` lists the seeds that never responded. */
   | { readonly kind: 'founded'; readonly unanswered: readonly string[] }
   /**

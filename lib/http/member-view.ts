@@ -1,8 +1,10 @@
+import { deferred } from '../common/async/wait.js'
 import type { Notice } from '../gossip/effects.js'
 import { parseAddress } from '../net/address/address.js'
 import { Diagnosis } from '../peer/diagnosis/diagnosis.js'
 import type { PeerPort } from '../peer/port.js'
 import type { Problem } from '../peer/health/problems.js'
+import { explainNotReady, type NotReady } from '../peer/health/readiness.js'
 import type { PeerView } from '../gossip/views.js'
 import { decodeValue } from '../common/codec/values.js'
 
@@ -38,6 +40,7 @@ export class MemberView {
   /** One record per known peer. */
   readonly #records = new Map<string, MemberRecord>()
   readonly #startedAt: number
+  #joined = deferred()
 
   constructor(port: PeerPort) {
     this.#port = port
@@ -59,37 +62,27 @@ export class MemberView {
         case 'peer:forgotten':
           this.#records.delete(notice.peer)
           break
+        case 'joined':
+          this.#joined.resolve()
+          this.#joined = deferred()
+          break
         default:
       }
     }
   }
 
-  /**
-   * Whether this peer has finished joining: it has completed its initial sync, has found no other peers, or has given
-   * up waiting for the sync.
-   */
-  get hasJoined(): boolean {
-    return this.#port.hasJoined
+  stopping(): void {
+    this.#joined.resolve()
   }
 
-  /** Whether this peer has all of the cluster's state, rather than a partial copy. */
-  get isComplete(): boolean {
-    return this.#port.isComplete
+  /** Resolves when `PeerPort.hasJoined` becomes true or the peer stops. Undefined if it is already true. */
+  get joining(): Promise<void> | undefined {
+    return this.#port.hasJoined ? undefined : this.#joined.promise
   }
 
-  /** Whether this peer has found no cluster, and is waiting for its seeds instead of founding one. */
-  get isWaitingForSeeds(): boolean {
-    return this.#port.state.view.isWaitingForSeeds
-  }
-
-  /** Whether a live member's release is too old to share a cluster with. */
-  get hasTooOldMember(): boolean {
-    return this.#port.state.view.hasTooOldMember
-  }
-
-  /** The reason why this peer isn't ready, if that is because its seeds reject it. Otherwise undefined. */
-  get notReadyReason(): string | undefined {
-    return this.#port.state.seedRejections.notReadyReason
+  /** Why this peer isn't ready, or undefined if it is. */
+  get notReady(): NotReady | undefined {
+    return explainNotReady(this.#port.state)
   }
 
   /** This peer and all known peers, sorted by address and port. */

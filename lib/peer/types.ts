@@ -53,11 +53,11 @@ export interface SayOptions {
 /** Options for {@link Telepathine.joined}. */
 export interface JoinedOptions {
   /**
-   * The total time to wait, in milliseconds. `0` and `Infinity` mean no limit. By default, the wait ends after 90
-   * seconds in which no data has arrived.
+   * The total time to wait, in milliseconds, even if data is still arriving. `0` and `Infinity` mean no limit. By
+   * default, the wait ends only after 90 seconds in which no data has arrived.
    */
   readonly timeout?: number | undefined
-  /** Aborts the wait, but not the join. */
+  /** A signal that ends the wait with `ERR_ABORTED`. The peer keeps joining. */
   readonly signal?: AbortSignal | undefined
 }
 

@@ -4,6 +4,7 @@ import { spy } from 'sinon'
 import t from 'tap'
 import { systemClock } from '../../lib/common/time/clock.js'
 import { Telepathine } from '../../lib/index.js'
+import { getPeerPort } from '../../lib/peer/port.js'
 import { until } from '../fixtures/until.js'
 import { ask, follow, served } from './fixtures/ask.js'
 
@@ -119,7 +120,7 @@ t.test('/peers, the plain status page and /readyz reflect which peers are up', a
   t.teardown(() => b.stop())
   await b.start().ready()
   await new Promise((resolve) => a.once('peer:start', resolve))
-  await a.joined()
+  await until(() => getPeerPort(a).hasJoined)
   const waiting = { status: 503, json: { error: { code: 'ERR_ADDRESS', message: /is waiting for its seeds/ } } }
   t.match(await ask(a, '/readyz'), waiting, 'the peer that is up is not one of its seeds')
   const members = (await ask(a, '/peers')).json as { name: string }[]

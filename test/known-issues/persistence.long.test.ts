@@ -43,8 +43,8 @@ t.test('known issue: Incomplete cold start', async (t) => {
     )
     t.strictSame(
       await coldStart(fault, { emptyPeersStartLast: true }),
-      { hasAllKeys: false, isComplete: false, finalSize: 1_000 },
-      'a peer that starts last reports that keys are missing',
+      { hasAllKeys: true, isComplete: true, finalSize: 1_000 },
+      'joined() waits for the missing keys on a peer that starts last',
     )
   }
 })

@@ -1,44 +1,7 @@
 import t, { type Test } from 'tap'
 import type { Telepathine } from '../../lib/index.js'
-import type { OpenOptions, TransportHandlers } from '../../lib/net/transport.js'
 import { getPeerPort } from '../../lib/peer/port.js'
-import { MemoryTransport, World } from '../fixtures/world.js'
-
-/** An in-memory transport that rejects connections between different clusters, as the real handshake does. */
-class CheckingTransport extends MemoryTransport {
-  readonly #world: World
-  #name = ''
-  #cluster: string | undefined
-  #handlers: TransportHandlers | undefined
-
-  constructor(world: World) {
-    super(world)
-    this.#world = world
-  }
-
-  override open(options: OpenOptions, handlers: TransportHandlers): Promise<{ host: string; port: number }> {
-    this.#name = `${options.address}:${options.port}`
-    this.#cluster = options.cluster
-    this.#handlers = handlers
-    return super.open(options, handlers)
-  }
-
-  override sendFrame(to: string, parts: readonly Uint8Array[]): number {
-    const other = this.#world.transports.get(to) as CheckingTransport | undefined
-    if (other === undefined) {
-      // `MemoryTransport` only reports the first failed connection to an address.
-      this.drop(to)
-    } else if (other.#cluster !== this.#cluster) {
-      this.#world.at(this.#world.now + this.#world.delay(), () => {
-        other.#handlers?.rejected(this.#name, 'of another cluster', 'cluster')
-        this.#handlers?.rejected(to, 'of another cluster', 'cluster')
-        this.#handlers?.linkDown(to, 'unreachable')
-      })
-      return 0
-    }
-    return super.sendFrame(to, parts)
-  }
-}
+import { CheckingTransport, World } from '../fixtures/world.js'
 
 const [a, b, c] = ['10.0.0.1:9000', '10.0.0.2:9000', '10.0.0.3:9000']
 

@@ -190,61 +190,6 @@ t.test('known issue: Slow join after large writes', async (t) => {
   t.ok(Math.max(...after) < 2_000, `workaround: it is fast if the peer writes afterward (${after.join(', ')} ms)`)
 })
 
-t.test('known issue: Incomplete join on a busy link', async (t) => {
-  /** Joins over a 1 Mbit/s link, and then waits for `isComplete`. Peer 0 has 100 keys. */
-  const joinSlowly = async (sim: Simulation, loads: readonly (() => void)[] = []) => {
-    const arrivals = new Arrivals(t)
-    const peer = sim.add()
-    throttle(sim, [sim.peers.length - 1], 125_000)
-    const countKeys = (): number => peer.getRemoteKeys(sim.peers[0]!.name).length
-    const atJoined = await join(sim, peer, () => ({
-      isComplete: peer.isComplete,
-      keys: countKeys(),
-      bytes: arrivals.bytes({ self: peer.name }),
-    }))
-    // The sync may not finish for as long as the link is saturated.
-    for (const stop of loads) stop()
-    await runUntil(sim, () => peer.isComplete)
-    const gaveUpWhileReceiving = !atJoined.isComplete && atJoined.keys < 100 && atJoined.bytes > 300_000
-    return { gaveUpWhileReceiving, atJoined, keysWhenComplete: countKeys() }
-  }
-  const writeKeys = async (sim: Simulation): Promise<void> => {
-    for (const i of range(100)) sim.peers[0]!.set(`k${i}`, text(1_000))
-    await sim.run(1_000)
-  }
-
-  await t.test('300 peers have recently left', async (t) => {
-    const sim = await formed(t, { peers: 3 })
-    for (let i = 0; i < 300; i++) {
-      const client = sim.add()
-      client.set('role', text(100))
-      await join(sim, client, () => ({}))
-      await client.stop()
-    }
-    await writeKeys(sim)
-    const { gaveUpWhileReceiving, atJoined, keysWhenComplete } = await joinSlowly(sim)
-    t.ok(gaveUpWhileReceiving, `joined() gives up although data is arriving: ${JSON.stringify(atJoined)}`)
-    t.equal(keysWhenComplete, 100, 'workaround: the peer has all keys once isComplete is true')
-  })
-
-  await t.test("other peers' events saturate the link", async (t) => {
-    const runs = await withSeeds(5, async (seed) => {
-      const sim = await formed(t, { peers: 5, seed, latencyMs: [18, 22] })
-      await writeKeys(sim)
-      const loads = sim.peers.slice(1).map((sender) => repeat(sender, 32, () => sender.say('tick', text(1_000))))
-      return joinSlowly(sim, loads)
-    })
-    t.ok(
-      runs.some(({ gaveUpWhileReceiving }) => gaveUpWhileReceiving),
-      `joined() gives up although data is arriving: ${JSON.stringify(runs.map(({ atJoined }) => atJoined))}`,
-    )
-    t.ok(
-      runs.every(({ keysWhenComplete }) => keysWhenComplete === 100),
-      'workaround: the peer has all keys once isComplete is true',
-    )
-  })
-})
-
 t.test('known issue: Forgotten data is resent', async (t) => {
   /** Returns the bytes that a peer receives in an idle minute, starting three minutes after 100 peers have left. */
   const idleBytes = async (forgetAfterMS: number, seedForgetAfterMS: number): Promise<number> => {

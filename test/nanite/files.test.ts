@@ -8,6 +8,7 @@ import { Agent, type FileReader } from '../../lib/nanite/index.js'
 import { Dispatcher } from '../../lib/work/index.js'
 import { until } from '../fixtures/until.js'
 import { isWindows } from '../fixtures/platform.js'
+import { World } from '../fixtures/world.js'
 
 async function folder(t: Test): Promise<string> {
   const path = await mkdtemp(join(tmpdir(), 'telepathine-nanite-'))
@@ -240,4 +241,13 @@ t.test('a meta value of null arrives as null', async (t) => {
   agent.subscribe_to_files('global', false, (_data, _destination, meta) => received.push(meta))
   await agent.broadcast_file('file', { meta: null })
   t.strictSame(received, [null])
+})
+
+t.test('a broadcast rejects if the peer cannot join, instead of reporting that nobody subscribes', async (t) => {
+  const world = new World()
+  const agent = new Agent(await world.settle(world.peer(0, [':9000']).start().ready()))
+  const rejected = t.rejects(agent.broadcast_file(import.meta.filename), { code: 'ERR_TIMEOUT', message: /joined/ })
+  await world.run(95_000)
+  await rejected
+  await world.stop()
 })

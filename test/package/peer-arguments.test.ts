@@ -25,7 +25,9 @@ const mistakes: readonly (readonly [call: (peer: Untyped) => unknown, code: stri
   [(peer) => peer.know('k', handler, { signal }), 'ERR_OPTION', /^know\(\) got an extra argument/],
   [(peer) => peer.believe('k', handler, { signal }), 'ERR_OPTION', /^believe\(\) got an extra argument/],
   [(peer) => peer.ready(handler), 'ERR_OPTION', /^ready\(\) got an extra argument, a function/],
-  [(peer) => peer.joined({ timeout: 1 }), 'ERR_OPTION', /^joined\(\) got an extra argument/],
+  [(peer) => peer.joined(5_000), 'ERR_OPTION', /must be an object/],
+  [(peer) => peer.joined({ timeout: -1 }), 'ERR_OPTION', /^option timeout must be a non-negative duration/],
+  [(peer) => peer.joined({ signal: {} }), 'ERR_OPTION', /^option signal must be/],
   [(peer) => peer.flushShared(1_000), 'ERR_OPTION', /^flushShared\(\) got an extra argument/],
   [(peer) => peer.counter('c', { ttl: 1 }), 'ERR_OPTION', /^counter\(\) got an extra argument/],
   [(peer) => peer.presence('p', { ttl: 1 }), 'ERR_OPTION', /^presence\(\) got an extra argument/],
@@ -88,7 +90,7 @@ t.test('a lookup with a missing key finds nothing', async (t) => {
 
 t.test('methods without options still work as callbacks', async (t) => {
   const peer = new Telepathine(0).start()
-  t.equal(await peer.ready().then(peer.joined.bind(peer)), peer)
+  t.equal(await peer.joined().then(peer.ready.bind(peer)), peer)
   t.match(['a', 'b'].map(peer.counter.bind(peer)), [{ name: 'a' }, { name: 'b' }])
   await peer.stop()
 })

@@ -11,12 +11,14 @@ import { defineEntity, Entities } from '../../lib/entities/index.js'
 import { resolveFileConfig } from '../../lib/files/options.js'
 import { PhiAccrualDetector, Telepathine } from '../../lib/index.js'
 import { Agent, Mapper } from '../../lib/nanite/index.js'
+import { getPeerPort } from '../../lib/peer/port.js'
 import { Servent } from '../../lib/servent/index.js'
 import { sessionStore } from '../../lib/store-adapters/index.js'
 import { Dispatcher, openQueue } from '../../lib/work/index.js'
 import { Simulation } from '../../simulation/index.js'
 import { seeded } from '../fixtures/long.js'
 import { captureWarnings } from '../fixtures/warnings.js'
+import { MemoryTransport, World } from '../fixtures/world.js'
 
 // oxlint-disable-next-line typescript/no-explicit-any -- most values are wrong on purpose
 type Time = any
@@ -110,6 +112,11 @@ const parameters: Readonly<Record<string, Parameter>> = {
     'ms',
     (_, options) => new PhiAccrualDetector(options),
   ),
+  'JoinedOptions.timeout': timed('ms', ({ peer }, timeout) => {
+    const options = { clock: getPeerPort(peer).clock, transport: new MemoryTransport(new World()) }
+    const waiting = new Telepathine(0, never, options).on('error', () => undefined)
+    return ends(waiting.start().joined({ timeout }))
+  }),
   'StopOptions.drainMS': timed('ms', ({ peer }, drainMS) => ends(peer.stop({ drainMS, grace: 0 }))),
   'StopOptions.grace': timed('ms', ({ peer }, grace) => ends(peer.stop({ grace }))),
   ...each('SignalOptions', ['drainMS', 'grace', 'timeoutMS'], 'ms', (_, stopOnSignals) => {

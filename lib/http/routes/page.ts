@@ -31,8 +31,8 @@ export function pageRoutes({ members, processes, now, checkRead }: PageDeps): Ro
   }
   const sendPlainPage = (exchange: Exchange, hint = ''): void => {
     checkRead(exchange.request)
-    const { notReadyReason } = members
-    const hints = notReadyReason === undefined ? hint : `<p>Not ready: ${escapeHTML(notReadyReason)}</p>\n${hint}`
+    const { notReady } = members
+    const hints = notReady === undefined ? hint : `<p>Not ready: ${escapeHTML(notReady.reason)}</p>\n${hint}`
     const text = renderPlainPage(members, processes(), now(), hints, exchange.root)
     exchange.send(200, 'text/html; charset=utf-8', text, { vary: 'accept' })
   }

@@ -13,10 +13,12 @@ export interface CheckDeps {
   readonly transport: Transport
   readonly problems: Problems
   readonly reporter: Reporter
-  readonly seedRejections: Pick<SeedRejections, 'notReadyReason'>
+  readonly seedRejections: Pick<SeedRejections, 'active' | 'notReadyReason'>
   /** The peer's `SeedDiscovery`, typed structurally because this directory can't import it. */
   readonly seeds: {
     readonly result: SeedResult | undefined
+    readonly functionError: Error | undefined
+    lookupErrorOf(seed: string): string | undefined
     addresses(): readonly string[]
     addressesOf(seed: string): readonly string[]
     listsPeer(name: string): boolean

@@ -75,6 +75,11 @@ export class Diagnosis {
     return reported && (state === 'alive' || state === 'suspect') ? reported : []
   }
 
+  /** Lists the seeds and how each has responded. If the checks aren't running, it omits how their dials failed. */
+  describeSeeds(): string {
+    return (this.#checks?.seeds ?? new SeedCheck(this.#deps)).describe()
+  }
+
   /**
    * Whether a datagram that was rejected for its timestamp probably went stale in the socket buffer while this process
    * was stalled. If so, it doesn't indicate clock skew.

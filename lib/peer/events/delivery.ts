@@ -1,11 +1,9 @@
-import { TelepathineError } from '../../common/errors.js'
 import type { RejectionCode } from '../../common/pure/rejection-code.js'
 import { type BackpressureMessage, channels } from '../../diagnostics.js'
 import type { Clock } from '../../common/time/clock.js'
 import type { Reporter } from '../../common/warnings.js'
 import type { Notice } from '../../gossip/effects.js'
 import type { Gossip } from '../../gossip/gossip.js'
-import { defaultJoinedTimeoutMs } from '../../gossip/joining/joining.js'
 import { parseAddress } from '../../net/address/address.js'
 import { Beliefs } from '../beliefs.js'
 import type { Announcer } from './emitter.js'
@@ -170,8 +168,7 @@ export class Delivery {
         this.beliefs.retryPostponed()
         return void announcer.announce('drain')
       case 'synced':
-        if (notice.result === 'complete') return this.#deps.lifecycle.markJoined()
-        return this.#deps.lifecycle.failJoined(this.#createJoinError(notice.result))
+        return this.#deps.lifecycle.markJoined()
       case 'joined':
       case 'founded':
         return
@@ -184,15 +181,6 @@ export class Delivery {
       default:
         return kind satisfies never
     }
-  }
-
-  #createJoinError(result: 'rejected' | 'timeout'): TelepathineError {
-    const { gossip, state } = this.#deps
-    const [code, cause] =
-      result === 'rejected'
-        ? (['ERR_DENIED', state.seedRejections.notReadyReason ?? 'a seed rejects this peer'] as const)
-        : (['ERR_TIMEOUT', `no data has arrived for ${defaultJoinedTimeoutMs / 1_000} s; check its seeds`] as const)
-    return new TelepathineError(code, `${gossip.view.name} is still trying to join its cluster: ${cause}`)
   }
 
   #reportOversizedEntries({ owner, by, cause, limit }: Extract<Notice, { kind: 'incomplete' }>): void {

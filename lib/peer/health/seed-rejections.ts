@@ -117,10 +117,10 @@ export class SeedRejections {
     if (first === undefined) return undefined
     // A peer that doesn't belong to a cluster yet might be misconfigured, so a single rejecting seed makes it not
     // ready. After `rejectionFreePeriodMs` without rejections, it takes two seeds that reject it during overlapping
-    // periods.
+    // periods, unless it is incomplete, in which case one is enough to keep it from founding a cluster.
     const isAccepted = this.#wasClusterMember || this.#isClusterMember
-    if (isAccepted ? !this.#isRejectedByFormerPeers : this.#hadRejectionFreePeriod && !hasOverlap(distinct))
-      return undefined
+    const isEstablished = this.#view.isComplete && this.#hadRejectionFreePeriod
+    if (isAccepted ? !this.#isRejectedByFormerPeers : isEstablished && !hasOverlap(distinct)) return undefined
     const { address, reason } = first.rejection
     const who = distinct.length === 1 ? `the seed ${address} rejects` : `${distinct.length} seeds reject`
     return `${who} this peer (${reason}); ${remedies[first.kind]}`

@@ -2,14 +2,17 @@ import t from 'tap'
 import type { Exchange } from '../../../lib/http/exchange.js'
 import type { MemberView } from '../../../lib/http/member-view.js'
 import { peerRoutes } from '../../../lib/http/routes/peers.js'
+import { explainNotReady } from '../../../lib/peer/health/readiness.js'
+import type { ClusterState } from '../../../lib/peer/state.js'
 
-/** Returns the `/readyz` status code, and the error message if there is one, for a peer with the given member view. */
+/** Returns the `/readyz` status code, and the error message if there is one, for a peer in the given state. */
 function readiness(
-  members: Partial<MemberView>,
+  { notReadyReason, ...view }: { hasJoined?: boolean; isComplete?: boolean; notReadyReason?: string },
   isDraining = false,
   mayRead = true,
 ): { status: number; message?: string } {
-  const list = { hasJoined: true, isComplete: true, notReadyReason: undefined, ...members } as MemberView
+  const state = { view: { hasJoined: true, isComplete: true, ...view }, seedRejections: { notReadyReason } }
+  const list = { notReady: explainNotReady(state as ClusterState) } as MemberView
   const deps = { members: list, isDraining: () => isDraining, mayRead: () => mayRead }
   const route = peerRoutes(deps).find(({ path }) => path === '/readyz')
   let status = 0

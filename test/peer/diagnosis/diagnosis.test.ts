@@ -68,7 +68,7 @@ class FaultyTransport extends MemoryTransport {
   }
 
   async addressesOf(): Promise<readonly string[]> {
-    if (this.addresses === undefined) throw new Error('ENOTFOUND')
+    if (this.addresses === undefined) throw Object.assign(new Error('ENOTFOUND'), { code: 'ENOTFOUND' })
     return this.addresses
   }
 }
@@ -119,6 +119,16 @@ t.test('a peer reports unresponsive seeds until one of them responds', async (t)
   member(world, 9_000)
   await world.run(6_000)
   t.match([log.warnings.length, log.infos], [1, [/resolved .* no seed is responding/]])
+  await world.stop()
+})
+
+t.test('a seed reports that DNS fails for the other seeds', async (t) => {
+  const world = new World()
+  const { log, transport } = member(world, 9_001, [':9001', 'app.internal:9000'])
+  transport.addressesOf = () => Promise.reject(new Error('getaddrinfo EAI_AGAIN'))
+  await world.run(20_000)
+  t.match(log.warnings, [/app.internal:9000 \(the DNS lookup failed: getaddrinfo EAI_AGAIN\)/])
+  t.strictSame(log.foundings, [])
   await world.stop()
 })
 

@@ -3,20 +3,26 @@ import type { CheckDeps } from '../../../lib/peer/diagnosis/deps.js'
 import { SeedCheck } from '../../../lib/peer/diagnosis/seeds.js'
 
 /** Creates a `SeedCheck` for a peer named `self:1`, with the given seed addresses. */
-function checkOf(addresses: string[], seedRejections: { notReadyReason?: string } = {}): SeedCheck {
+function checkOf(
+  addresses: string[],
+  seedRejections: { notReadyReason?: string } = {},
+  isWaitingForSeeds = false,
+): SeedCheck {
   const seeds: CheckDeps['seeds'] = {
     result: undefined,
+    functionError: undefined,
+    lookupErrorOf: () => undefined,
     addresses: () => addresses,
     addressesOf: (seed) => [seed],
     listsPeer: (name) => addresses.includes(name),
     isOwn: (address, name) => address === name,
   }
   return new SeedCheck({
-    view: { name: 'self:1' },
+    view: { name: 'self:1', isJoined: () => false, isWaitingForSeeds },
     problems: { counts: {}, active: [], logInfo() {}, report() {} },
-    seedRejections,
+    seedRejections: Object.assign(seedRejections, { active: [] }),
     seeds,
-  } as CheckDeps)
+  } as unknown as CheckDeps)
 }
 
 t.test('the seed warning appears after 10 s and gives the latest rejection reason', async (t) => {
@@ -78,4 +84,10 @@ t.test('a founder that is in its own seed list does not warn when another seed r
   check.onFounded(['seed:1'])
   check.check(10_000)
   t.equal(check.warning(), undefined)
+})
+
+t.test('a seed warns if it may not found a cluster', async (t) => {
+  const check = checkOf(['self:1', 'seed:1'], {}, true)
+  check.check(10_000)
+  t.equal(check.warning()?.detail, 'seed:1 (no response)')
 })

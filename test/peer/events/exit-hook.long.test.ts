@@ -19,13 +19,13 @@ function isQuiet(stderr: string): boolean {
   )
 }
 
-async function startCommand(t: Test, seed: string, options: TelepathineOptions, code: string) {
+async function startCommand(t: Test, seed: string, options: TelepathineOptions, code: string, join = 'joined()') {
   const file = await scriptFile(
     t,
     `import { Telepathine } from '${entryPointUrl('telepathine')}'
     import { getPeerPort } from '${new URL('../../../lib/peer/port.ts', import.meta.url).href}'
     const peer = new Telepathine(0, ${JSON.stringify(seed === '' ? [] : [seed])}, ${JSON.stringify(options)})
-    await peer.start().joined()
+    await peer.start().${join}
     // An encrypted connection takes nothing while it is busy.
     while (peer.livePeers().some((name) => getPeerPort(peer).backlog(name) > 0)) await new Promise(setImmediate)
     const exit = () => {
@@ -39,8 +39,8 @@ async function startCommand(t: Test, seed: string, options: TelepathineOptions, 
   return new Script(t, file)
 }
 
-async function runCommand(t: Test, seed: string, options: TelepathineOptions, code: string) {
-  const script = await startCommand(t, seed, options, code)
+async function runCommand(t: Test, seed: string, options: TelepathineOptions, code: string, join?: string) {
+  const script = await startCommand(t, seed, options, code, join)
   t.equal(await script.ended, 7)
   return script
 }
@@ -264,10 +264,11 @@ t.test('process.exit() does not warn about writes to peers in the same process',
 t.test('process.exit() warns about a write that reached no peer, if the peer has a seed', async (t) => {
   const seed = `127.0.0.1:${await freePorts(1)}`
   const throwing = `process.on('warning', () => { throw new Error('from a listener') })`
+  const giveUp = 'joined({ timeout: 6_000 }).catch(() => {})'
   const [said, written, read, alone] = await Promise.all([
-    runCommand(t, seed, {}, `peer.say('e'); ${throwing}`),
-    runCommand(t, seed, {}, `peer.map('m').set('key', 1); await new Promise(setImmediate)`),
-    runCommand(t, seed, {}, `peer.map('m').get('key')`),
+    runCommand(t, seed, {}, `peer.say('e'); ${throwing}`, giveUp),
+    runCommand(t, seed, {}, `peer.map('m').set('key', 1); await new Promise(setImmediate)`, giveUp),
+    runCommand(t, seed, {}, `peer.map('m').get('key')`, giveUp),
     runCommand(t, '', {}, `peer.say('e')`),
   ])
   for (const { stderr } of [said, written]) t.match(stderr, /ERR_STOPPED.*last writes of .* reached no peer; check/)
@@ -280,7 +281,7 @@ t.test('process.exit() turns exit code 0 into 1 only if a map or counter write i
   const saved = `[], { persistShared: ${JSON.stringify(t.testdir())} }`
   const cases: [seeds: string, code: string, exitCode: number][] = [
     [down, `await peer.ready(); peer.map('m').set('k', 1)`, 1],
-    [down, `await peer.joined(); peer.counter('c').add()`, 1],
+    [down, `await peer.joined({ timeout: 6_000 }).catch(() => {}); peer.counter('c').add()`, 1],
     [down, `await peer.ready(); peer.map('m').set('k', 1); process.exitCode = 3`, 3],
     [down, `await peer.ready(); peer.set('k', 1); peer.map('m').setDefault('k', 1)`, 0],
     [down, `await peer.ready(); peer.map('m').set('k', 1); await peer.stop().catch(() => {})`, 0],

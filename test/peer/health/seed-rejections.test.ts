@@ -115,7 +115,8 @@ t.test('a rejected, isolated founder is ready only if it has known its seeds for
 })
 
 t.test('an isolated peer that has run for 30 s stays ready if one seed rejects it, not if two do', async (t) => {
-  const { world, refusing } = refusals(['a:1', 'b:1'])
+  const { world, refusing, gossip } = refusals(['a:1', 'b:1'])
+  Object.assign(gossip, { isComplete: true, isFounder: true })
   for (world.now = 30_000; world.now < 300_000; world.now += 1_000) refusing.add('a:1', foreign, 'cluster')
   t.equal(refusing.notReadyReason, undefined)
   refusing.add('b:1', foreign, 'cluster')
@@ -128,7 +129,8 @@ t.test('an isolated peer that has run for 30 s stays ready if one seed rejects i
 })
 
 t.test('a peer rejected at startup must be ready for 30 s before it tolerates a new rejection', async (t) => {
-  const { world, refusing } = refusals(['a:1'])
+  const { world, refusing, gossip } = refusals(['a:1'])
+  Object.assign(gossip, { isComplete: true, isFounder: true })
   const obstacleAt = (now: number) => {
     world.now = now
     refusing.add('a:1', foreign, 'cluster')

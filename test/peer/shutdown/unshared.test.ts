@@ -92,15 +92,16 @@ t.test('calling stop(), start() and stop() in quick succession does not warn abo
 
 const seedAdvice = 'check that a seed is running and accepts this peer'
 
-for (const stage of ['ready', 'joined'] as const) {
-  t.test(`stop() after ${stage}() rejects if the peer is waiting for its seeds with unsent events`, async (t) => {
+for (const waitMs of [0, 6_000]) {
+  t.test(`stop() rejects if the peer has waited ${waitMs} ms for its seeds and has unsent events`, async (t) => {
     for (const [kind, codes] of [
       ['an event', ['ERR_PEER_LOST']],
       ['a published message', ['ERR_PEER_LOST']],
       ['a key', []],
     ] as const) {
       const world = new World()
-      const peer = await world.settle(world.peer(0, ['127.0.0.1:9000']).start()[stage]())
+      const peer = await world.settle(world.peer(0, ['127.0.0.1:9000']).start().ready())
+      await world.run(waitMs)
       writes[kind]!(peer)
       t.strictSame(await remediesOfStop(world, peer), [seedAdvice, ...codes], kind)
     }
@@ -116,7 +117,8 @@ t.test('stop() only warns about the events of a seed that is alone', async (t) =
 
 t.test('stop() resolves if the events of a waiting peer have reached a seed that started later', async (t) => {
   const world = new World()
-  const peer = await world.settle(world.peer(0, [':9000']).start().joined())
+  const peer = await world.settle(world.peer(0, [':9000']).start().ready())
+  await world.run(6_000)
   peer.say('event')
   let heard = 0
   world
@@ -130,8 +132,9 @@ t.test('stop() resolves if the events of a waiting peer have reached a seed that
 
 t.test('stop() does not reject for an event that a client of the waiting peer has received', async (t) => {
   const world = new World()
-  const peer = await world.settle(world.peer(9001, [':9000']).start().joined())
-  const client = await world.settle(world.peer(0, [peer.name]).start().joined())
+  const peer = await world.settle(world.peer(9001, [':9000']).start().ready())
+  const client = await world.settle(world.peer(0, [peer.name]).start().ready())
+  await world.run(12_000)
   peer.say('event')
   await world.run(3_000)
   await world.settle(client.stop())

@@ -5,7 +5,6 @@ import t, { type Test } from 'tap'
 import { seededRandom } from '../../../../lib/common/pure/random.js'
 import { getPeerPort } from '../../../../lib/peer/port.js'
 import { Loader } from '../../../../lib/maps/persistence/loader.js'
-import { Persistence } from '../../../../lib/maps/persistence/persistence.js'
 import { SharedRegistry } from '../../../../lib/maps/shared.js'
 import { loadRelease, present } from '../../../../simulation/release.js'
 import { Simulation } from '../../../../simulation/index.js'
@@ -235,21 +234,21 @@ t.test('a staggered start reports nothing if each file was merged before the 30t
 
 t.test('joined() waits for old data until the seed starts', async (t) => {
   const cluster = await switchedOff(2)
-  const warnings = sinon.spy(Persistence.prototype, 'onJoinDelayed')
-  t.teardown(() => warnings.restore())
   const keys = await cluster.start(1)
   await cluster.run(20_000)
-  t.strictSame([keys, warnings.callCount], [['not joined'], 1])
+  t.strictSame([keys, cluster.keys(1)], [['not joined'], ''])
   await cluster.start(0)
   t.strictSame([keys, cluster.errors], [[`last,${both}`], []])
 })
 
-t.test('joined() resolves with the old data after a minute without a seed', async (t) => {
+t.test('a client loads its old data after a minute without a seed, although joined() then times out', async (t) => {
   const cluster = await switchedOff(2)
   cluster.clients.add(1)
   const keys = await cluster.start(1)
   await cluster.run(55_000)
-  t.strictSame([keys, cluster.peers[1]!.isComplete, cluster.errors], [[`last,${both}`], false, []])
+  t.strictSame([keys, cluster.keys(1), cluster.errors], [['not joined'], `last,${both}`, []])
+  await cluster.run(30_000)
+  t.strictSame(keys, ['ERR_TIMEOUT'])
 })
 
 for (const writes of [false, true]) {
@@ -259,9 +258,9 @@ for (const writes of [false, true]) {
     cluster.clients.add(1)
     for (let i = 0; i < 35; i++) {
       await cluster.pass(1)
-      const keys = await cluster.start(1)
+      await cluster.start(1)
+      t.equal(cluster.keys(1), both, `day ${i}`)
       if (writes) cluster.tokens(1).set('valid', i)
-      t.strictSame(keys, [both], `day ${i}`)
       await cluster.stop(1)
     }
     t.strictSame([await cluster.start(0, 1), cluster.errors], [[both, both], []])
