@@ -1,6 +1,8 @@
 import { HTTPError } from '../http/errors.js'
 import type { Exchange } from '../http/exchange.js'
 import { optionsBody } from '../http/options-body.js'
+import { requireComplete } from '../http/require-complete.js'
+import type { PeerPort } from '../peer/port.js'
 import type { Route } from '../http/routes.js'
 import type { VersionSummary } from './bundle/catalog.js'
 import { archiveLimits, maxManifestLength, type SignedManifest } from './bundle/manifest.js'
@@ -30,7 +32,11 @@ export interface AppHostApi {
 }
 
 /** HTTP routes that start, stop, list and deploy apps. */
-export function appRoutes(host: AppHostApi, summarizeVersions: (dir: string) => Promise<VersionSummary>): Route[] {
+export function appRoutes(
+  host: AppHostApi,
+  port: PeerPort,
+  summarizeVersions: (dir: string) => Promise<VersionSummary>,
+): Route[] {
   const getAppName = (exchange: Exchange): string => `${exchange.parameter('dir')}/${exchange.parameter('worker')}`
   return [
     {
@@ -52,7 +58,8 @@ export function appRoutes(host: AppHostApi, summarizeVersions: (dir: string) => 
         exchange.json(200, found)
       },
     },
-    {
+    // A deploy numbers its version after the highest one here, which an incomplete peer can't know.
+    requireComplete(port, {
       method: 'GET',
       path: '/apps/:dir',
       writes: false,
@@ -63,7 +70,7 @@ export function appRoutes(host: AppHostApi, summarizeVersions: (dir: string) => 
         const dir = exchange.parameter('dir')
         exchange.json(200, { ...(await summarizeVersions(dir)), versions: host.versions(dir) })
       },
-    },
+    }),
     {
       method: 'PUT',
       path: '/apps/:dir/:worker',

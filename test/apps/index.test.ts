@@ -1,12 +1,22 @@
 import t from 'tap'
 import { AppHost, deployApp, packApp } from '../../lib/apps/index.js'
 import { Telepathine } from '../../lib/index.js'
+import { ask } from '../http/fixtures/ask.js'
+import { startWaiting } from '../http/fixtures/waiting.js'
 import { tempFolder } from './fixtures/archive.js'
 import { deployKeys } from './fixtures/keys.js'
 
 const { publicKey, privateKey } = deployKeys()
 const packed = { sha256: '0'.repeat(64), bytes: 1, unpackedBytes: 1, files: 1 }
 const signing = { app: 'zoo', version: 1, cluster: 'c', privateKey }
+
+t.test('an incomplete peer does not report the highest version of an app', async (t) => {
+  const { world, peer } = await startWaiting(t)
+  const host = await new AppHost(peer, { data: await tempFolder(t) }).start()
+  await world.run(6_000)
+  t.match(await ask(peer, '/apps/zoo'), { status: 503, json: { error: { message: /is waiting for its seeds/ } } })
+  await host.stop({ grace: 0 })
+})
 
 t.test('wrong arguments are rejected with the name of the option, and without secrets', async (t) => {
   await using peer = await new Telepathine(0).start().ready()

@@ -88,7 +88,7 @@ export class LiveTables {
     const shared = this.#shared.update(yield* this.#owners.shared(maxSharedRows))
     const members = this.#deps.members.all()
     const peers = this.#peers.update(this.#peerRows(members))
-    const problems = this.#problems.update(problemRows(members))
+    const problems = this.#problems.update([...this.#notReadyRows(members), ...problemRows(members)])
     const rumours = this.#membershipUpdates.update(this.#deps.membershipUpdates.rows)
     const workers = this.#workers.update(this.#workerRows())
     const entities = this.#entities.update(this.#entityRows())
@@ -114,6 +114,15 @@ export class LiveTables {
   /** Discards the key counts in progress. Call this when no more updates are expected for a while. */
   pause(): void {
     this.#keyCounts.discardPartialCounts()
+  }
+
+  /** Warns that the other tables can be missing rows, because the serving peer is incomplete. */
+  #notReadyRows(members: readonly Member[]): ProblemRow[] {
+    const { notReady } = this.#deps.members
+    const self = members.find((member) => member.self)
+    if (notReady === undefined || self === undefined) return []
+    const cause = 'this peer is not ready, so data can be missing here'
+    return [{ key: 'not ready', peer: self.name, kind: 'seeds', cause, remedy: notReady.reason, since: self.since }]
   }
 
   #peerRows(members: readonly Member[]): PeerRow[] {

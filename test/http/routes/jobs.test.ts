@@ -7,6 +7,7 @@ import { Dispatcher } from '../../../lib/work/index.js'
 import { Telepathine, TelepathineError } from '../../../lib/index.js'
 import { getPeerPort } from '../../../lib/peer/port.js'
 import { until } from '../../fixtures/until.js'
+import { startWaiting } from '../fixtures/waiting.js'
 import { ask, follow, served } from '../fixtures/ask.js'
 
 const post = (json: unknown, headers: Readonly<Record<string, string>> = {}) => ({ method: 'POST', json, headers })
@@ -22,6 +23,17 @@ t.test('a request for an unknown service waits until the peer has joined the clu
   await once(asked, 'continue')
   asked.end('21', () => seeds.resolve([worker.name]))
   t.match(await once(asked, 'response'), [{ statusCode: 200 }])
+})
+
+t.test('a request for an unknown service stops waiting if the seeds are down', async (t) => {
+  const { world, peer } = await startWaiting(t)
+  const headers = { 'content-type': 'application/json', expect: '100-continue' }
+  const asked = request(`http://${peer.name}/jobs/double`, { method: 'POST', headers })
+  await once(asked, 'continue')
+  let status: number | undefined
+  asked.on('response', (response) => (status = response.resume().statusCode)).end('21')
+  await world.until(() => status !== undefined, 20_000)
+  t.equal(status, 404)
 })
 
 t.test('any peer accepts HTTP requests for a service, whichever peer serves it', async (t) => {
