@@ -1,12 +1,12 @@
-import { TelepathineError } from '../common/errors.js'
 import type { SeedResult } from '../common/seed-hints.js'
 import type { Clock } from '../common/time/clock.js'
 import type { Gossip } from '../gossip/gossip.js'
 import { seedFunctionName } from '../gossip/joining/seeds.js'
-import { ipFamily, isLoopback, parseAddress } from '../net/address/address.js'
+import { hasLoopbackHost } from '../net/address/address.js'
 import type { Transport } from '../net/transport.js'
 import { findOwnAddress } from './auto-address.js'
-import { parseSeed, SeedAddresses, type SeedFunction } from './seed-addresses.js'
+import { LoopbackCheck } from './loopback-check.js'
+import { SeedAddresses, type SeedFunction } from './seed-addresses.js'
 import { SeedFunctionPoller } from './seed-function-poller.js'
 import { SeedLookups } from './seed-lookups.js'
 
@@ -24,9 +24,9 @@ interface SeedDiscoveryDeps {
   readonly addressMap: Readonly<Record<string, string>>
   /** Schedules a tick of the gossip state machine. */
   kick(): void
-  /** Called when the seed function fails. */
+  /** Called when the seed function fails, or a lookup shows that a complete peer is misconfigured. */
   onError(error: Error): void
-  /** Called when a lookup shows that the peer is misconfigured, and must not join. */
+  /** Called when a lookup shows that a joining peer is misconfigured, and must stop. */
   onMisconfigured(error: Error): void
 }
 
@@ -37,16 +37,19 @@ interface SeedDiscoveryDeps {
 export class SeedDiscovery {
   readonly #deps: SeedDiscoveryDeps
   readonly #seeds: SeedAddresses
+  readonly #loopbackCheck: LoopbackCheck
   /** Resolves the seeds' hostnames. Undefined while the peer isn't running. */
   #lookups: SeedLookups | undefined
   #poller: SeedFunctionPoller | undefined
   /** Whether a seed's hostname has ever resolved to this peer. DNS can drop a peer that is shutting down. */
   #wasResolvedToSelf = false
   #hasFunctionResult = false
+  #hasRemoteSeed = false
 
   constructor(deps: SeedDiscoveryDeps) {
     this.#deps = deps
     this.#seeds = new SeedAddresses(deps.addressMap)
+    this.#loopbackCheck = new LoopbackCheck(this.#seeds, deps.transport)
   }
 
   /** Sets the seeds that were passed to the peer's constructor. */
@@ -61,7 +64,6 @@ export class SeedDiscovery {
    */
   add(seed: unknown, name: string): boolean {
     const { gossip, clock } = this.#deps
-    this.checkSeeds(name, [parseSeed(seed)])
     const address = this.#seeds.add(seed)
     if (this.#seeds.isOwn(address, name)) return false
     this.#lookups?.watch(address)
@@ -76,24 +78,24 @@ export class SeedDiscovery {
   }
 
   /**
-   * Rejects a seed on another machine if the peer's `name` is a loopback address, because nobody there could dial the
-   * peer. A loopback seed is always accepted, because it can be a tunnel or an entry of the address map.
+   * Checks that the peer called `name` can be reached from the machines of its seeds, or of the given ones.
    *
    * @throws TelepathineError `ERR_ADDRESS`
    */
-  checkSeeds(name: string, seeds: readonly string[] = this.#seeds.all()): void {
-    if (!isLoopback(parseAddress(name).host)) return
-    const remote = seeds.find((seed) => {
-      const { host } = this.#seeds.dialTarget(seed)
-      if (isLoopback(parseAddress(seed).host) || isLoopback(host) || ipFamily(host) === 0) return false
-      return this.#deps.transport.isLocalHost?.(host) === false
+  check(name: string, seeds: readonly string[] = this.#seeds.all()): void {
+    this.#loopbackCheck.check(name, seeds)
+  }
+
+  /** Checks the addresses that a lookup or the seed function has returned, and reports the first failure. */
+  #checkDiscovered(name: string, addresses: readonly string[]): void {
+    const lookups = this.#lookups
+    this.#loopbackCheck.checkResolved(name, addresses).catch((error: Error) => {
+      if (this.#lookups !== lookups || this.#hasRemoteSeed) return
+      this.#hasRemoteSeed = true
+      // A later change in DNS or a registry must not stop a peer that is already serving.
+      if (this.#deps.gossip.view.isComplete) this.#deps.onError(error)
+      else this.#deps.onMisconfigured(error)
     })
-    if (remote === undefined) return
-    const cause = `the seed ${remote} is on another machine, which cannot reach this peer at ${parseAddress(name).host}`
-    throw new TelepathineError(
-      'ERR_ADDRESS',
-      `${cause}: set the address option to this machine's address, or to 'auto'`,
-    )
   }
 
   /** Detects this peer's address for `address: 'auto'`. See {@link findOwnAddress}. */
@@ -111,19 +113,14 @@ export class SeedDiscovery {
     const seeds = this.#seeds
     for (const seed of new Set([...seeds.allExceptOwn(name), ...knownPeers]))
       gossip.seeds.add(seed, seeds.isInitial(seed) ? 'given' : 'added')
+    this.#hasRemoteSeed = false
     const busy = { names: false, function: false }
     const setBusy = (kind: keyof typeof busy, isBusy: boolean): void => {
       busy[kind] = isBusy
       gossip.seeds.isLookingUp = busy.names || busy.function
     }
     const onAddresses = (seed: string, addresses: readonly string[]): void => {
-      try {
-        // A later change in DNS or a registry must not stop a peer that has already joined.
-        const isMapped = seed !== seedFunctionName && isLoopback(parseAddress(seed).host)
-        if (!gossip.view.hasJoined && !isMapped) this.checkSeeds(name, addresses)
-      } catch (error) {
-        return this.#deps.onMisconfigured(error as Error)
-      }
+      if (seed === seedFunctionName || !hasLoopbackHost(seed)) this.#checkDiscovered(name, addresses)
       this.#wasResolvedToSelf ||= addresses.includes(name)
       this.#hasFunctionResult ||= seed === seedFunctionName
       gossip.seeds.list(seed, addresses, clock.now())

@@ -153,12 +153,9 @@ export class Servent extends EventEmitter {
    */
   addPeer(address: string): boolean {
     const seed = parseSeed(address)
+    const isNew = this.#mesh?.join(seed) ?? true
     this.#seeds.add(seed)
-    if (this.#mesh === undefined) {
-      this.#startPromise ??= this.#listenSoon()
-      return true
-    }
-    const isNew = this.#mesh.join(seed)
+    if (this.#mesh === undefined) this.#startPromise ??= this.#listenSoon()
     if (!isNew) log('%s is already connected to %s', this.id, seed)
     return isNew
   }

@@ -24,8 +24,8 @@ t.test('peers on separate machines handle network failures', async (t) => {
   const program = await bundle('test/cluster/fixtures/resident.ts', join(t.testdir(), 'resident.mjs'))
   const start = (host: number, ...seeds: string[]): Script => hosts.run(host, program, hosts.nameOf(host), ...seeds)
   const seed = `${hosts.nameOf(1)}:9000`
-  // The first peer lists itself, because only a seed starts a cluster while discovery fails.
-  const a = start(1, 'silent.example:9000', seed)
+  // While a DNS lookup hangs, a peer starts a cluster only if it has reached another of its seeds.
+  const a = start(1, 'silent.example:9000', seed, `${hosts.nameOf(2)}:9000`)
   const b = start(2, seed)
 
   await t.test('peers discover each other by host name over IPv6', async (t) => {

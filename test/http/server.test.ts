@@ -166,13 +166,13 @@ t.test('writes require the HTTP token, and a peer with HTTP disabled does not re
 
 t.test('the /hello route is available only with the http.legacy option', async (t) => {
   const a = await served(t)
-  t.match(await ask(a, '/hello/10.0.0.9/99', { method: 'POST', json: {} }), { status: 404 })
+  t.match(await ask(a, '/hello/127.0.0.9/99', { method: 'POST', json: {} }), { status: 404 })
   const old = await served(t, { http: { legacy: true } })
-  const { status, json } = await ask(old, '/hello/10.0.0.9/99', { method: 'POST', json: {} })
+  const { status, json } = await ask(old, '/hello/127.0.0.9/99', { method: 'POST', json: {} })
   t.equal(status, 200)
-  t.match(json, { '10.0.0.9:99': { firstSeen: -1, lastSeen: -1, down: true }, [old.name]: { down: false } })
+  t.match(json, { '127.0.0.9:99': { firstSeen: -1, lastSeen: -1, down: true }, [old.name]: { down: false } })
   t.match(await ask(old, '/hello/%3Cscript%3E/99', { method: 'POST', json: {} }), { status: 400 })
-  t.match((await ask(old, '/')).text, /- <a href="http:\/\/10\.0\.0\.9:99">/)
+  t.match((await ask(old, '/')).text, /- <a href="http:\/\/127\.0\.0\.9:99">/)
 })
 
 t.test('/openapi.json describes the routes', async (t) => {

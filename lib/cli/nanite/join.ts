@@ -1,7 +1,7 @@
 import type { Command } from 'commander'
-import { splitSeeds } from '../../host/seed-addresses.js'
+import { parseSeed, splitSeeds } from '../../host/seed-addresses.js'
 import type { Telepathine, TelepathineOptions } from '../../index.js'
-import { isLoopback, parseAddress } from '../../net/address/address.js'
+import { hasLoopbackHost } from '../../net/address/address.js'
 import { integerInRange, collectRepeatedOption, insecureOption } from '../common/arguments.js'
 import { addConfigSources } from '../common/config.js'
 import { logger, suppressDuplicateLossWarnings, warn } from '../common/output.js'
@@ -23,7 +23,7 @@ export function addJoinOptions(command: Command): Command {
     .option('--seed <host:port>', 'peer to join, retried until it responds (repeatable)', collectRepeatedOption)
     .option(
       '--address <host>',
-      'address to advertise to other peers, or "auto" to detect it (default: depends on the seeds)',
+      'address to advertise to other peers, or "auto" to detect it (default: auto with a key and a remote seed, otherwise 127.0.0.1)',
     )
     .option('--port <number>', 'TCP and UDP port; 0 picks a free port', integerInRange(0, 65_535), 0)
     .option('--cluster <name>', 'cluster name; peers only connect if their cluster names match')
@@ -44,8 +44,9 @@ export async function joinCluster(
   interrupted: AbortSignal,
   started: Promise<void> = Promise.resolve(),
 ): Promise<Telepathine> {
-  if (network !== undefined && seed?.flatMap(splitSeeds).some((each) => !isLoopback(parseAddress(each.trim()).host)))
-    address ??= 'auto'
+  // Without a key, the peer rejects a remote seed instead, because `auto` would open its port to the network.
+  const hasRemoteSeed = seed?.flatMap(splitSeeds).some((each) => !hasLoopbackHost(parseSeed(each)))
+  if (hasRemoteSeed && network !== undefined) address ??= 'auto'
   const options: TelepathineOptions = {
     logger: { ...logger, info: (line) => started.then(() => logger.info(line)) },
     insecure,

@@ -83,6 +83,11 @@ export function isLoopback(host: string): boolean {
   return host === 'localhost' || host === '::1'
 }
 
+/** Whether the host of a peer's name or seed is a loopback address or `localhost`. */
+export function hasLoopbackHost(address: string): boolean {
+  return isLoopback(parseAddress(address).host)
+}
+
 /** Whether a canonical host is the wildcard address, which stands for all interfaces. */
 export function isUnspecified(host: string): boolean {
   return host === '0.0.0.0' || host === '::'

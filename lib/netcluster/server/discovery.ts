@@ -30,7 +30,7 @@ export interface DiscoveryOptions {
   readonly network: string | readonly string[] | undefined
   /**
    * Whether to ignore other machines' beacons. A server that trusts everyone it connects to needs this, because the
-   * multicast port is open on all interfaces.
+   * multicast port is open on all interfaces. So does a server on a loopback address, which they can't reach.
    */
   readonly isLocal: boolean
   /** This server's beacon. */

@@ -1,4 +1,4 @@
-import { isLoopback, parseAddress } from '../../net/address/address.js'
+import { hasLoopbackHost } from '../../net/address/address.js'
 import { type CheckDeps, ongoingProblemTtlMs, formatShortList } from './deps.js'
 
 /**
@@ -110,10 +110,7 @@ export class ConnectivityCheck {
     }
     // Don't dial the loopback address of a peer on another machine, because this peer might connect to itself.
     const isElsewhere =
-      view.config.udp &&
-      this.#udpSilenceMsByObserver.has(peer) &&
-      hasLoopbackAddress(peer) &&
-      !hasLoopbackAddress(view.name)
+      view.config.udp && this.#udpSilenceMsByObserver.has(peer) && hasLoopbackHost(peer) && !hasLoopbackHost(view.name)
     if (isElsewhere) onDialResult(false)
     else transport.reaches?.(peer).then(onDialResult, () => onDialResult(false))
   }
@@ -131,7 +128,7 @@ export class ConnectivityCheck {
         kind: 'address',
         subject: '',
         cause: `${formatShortList(peers)} cannot reach this peer at its address ${name}`,
-        remedy: hasLoopbackAddress(name)
+        remedy: hasLoopbackHost(name)
           ? 'set the address option to one that other machines can reach'
           : 'set the address option to one that the other peers can reach, check bind, and open the port for TCP ' +
             'and UDP',
@@ -177,8 +174,4 @@ export class ConnectivityCheck {
     // A stopping peer can refuse connections on purpose.
     return view.peer(peer)?.state === 'alive' && !view.hasClosedPort(peer)
   }
-}
-
-function hasLoopbackAddress(peer: string): boolean {
-  return isLoopback(parseAddress(peer).host)
 }

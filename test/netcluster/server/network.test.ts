@@ -2,7 +2,7 @@ import t, { type Test } from 'tap'
 import type { NCConfig, NCServer } from '../../../lib/netcluster/index.js'
 import { Telepathine, TelepathineError } from '../../../lib/index.js'
 import { long } from '../../fixtures/long.js'
-import { withoutInterfaces } from '../../fixtures/machine.js'
+import { withAddresses, withoutInterfaces } from '../../fixtures/machine.js'
 import { freePorts } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
 import { captureWarnings } from '../../fixtures/warnings.js'
@@ -45,6 +45,13 @@ t.test("starts on loopback and warns if network interfaces can't be listed", asy
     t.match(server.address, /^127\.0\.0\.1:/)
   })
   t.match(warnings, [/cannot list .* listens on 127\.0\.0\.1: set listen/])
+})
+
+t.test('starts on loopback while its machine is offline, although a seed is on another machine', async (t) => {
+  withAddresses(t)
+  const settings = { port: await freePorts(1), addr: '239.255.44.54', seeds: ['192.0.2.1:9000'] }
+  const server = await serve(t, channels, { connecttonet: true, network: 'a key for all servers', ...settings })
+  t.match(server.address, /^127\.0\.0\.1:/)
 })
 
 t.test("messages reach other servers once, follow their channel's rules and never loop back", async (t) => {
