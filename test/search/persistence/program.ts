@@ -25,6 +25,8 @@ const orphanFileMergeTimeoutMs = 300_000
  * already failing.
  */
 const failedSaveOverlapMs = 100
+/** How long `joined()` waits without data. */
+const joinTimeoutMs = 90_000
 
 export interface PersistenceSetup {
   readonly label: string
@@ -229,7 +231,27 @@ export class PersistenceProgram {
         this.#minimumState = this.#minimumState.withoutTombstonesBefore(startedAt)
       } else this.#heldState = undefined
       this.inspect(isHeld ? undefined : saved)
+      this.#awaitJoin(stops, startedAt)
     })
+  }
+
+  /** Calls `joined()` until it resolves. By then, the peer must have the data of any file that it held back. */
+  #awaitJoin(stops: number, startedAt: number): void {
+    const { findings, label } = this.#setup
+    const isCurrent = (): boolean => this.isReady && this.#stopCount === stops
+    this.#peer.joined().then(
+      () => {
+        if (!isCurrent()) return
+        findings.check('joinedComplete', this.#peer.isComplete, this.#clock.now(), () => `${label} is incomplete`)
+        this.inspect()
+      },
+      (error: unknown) => {
+        if (!isCurrent()) return
+        const isTimeout = errorCodeOf(error) === 'ERR_TIMEOUT' && this.#clock.now() >= startedAt + joinTimeoutMs
+        this.#checkError('joined()', error, isTimeout)
+        if (isTimeout) this.#awaitJoin(stops, startedAt)
+      },
+    )
   }
 
   #flush(): void {

@@ -8,6 +8,7 @@ export const rules = {
   staysDeleted: 'a deleted key stays deleted within deletionMS',
   expires: 'a restart does not extend a TTL',
   intact: 'a key only holds values that were written to it',
+  joinedComplete: 'joined() resolves only when the peer is complete',
   finishes: 'ready(), flushShared() and stop() settle, and a stopped peer has no timers',
   errors: 'a program gets only the documented errors',
 } as const
