@@ -27,24 +27,21 @@ t.test(
   },
 )
 
-t.test(
-  `a counter's writer ID is taken over from a peer on ${previousRelease.version}, but never given to one`,
-  async (t) => {
-    const start = { op: 'start', seeds: [0], profile: 0, listens: true, counterHandoff: true } as const
-    const replacements = [1, 2, 3].flatMap((machine): Step[] => [
-      { ...start, machine, otherRelease: machine === 2 },
-      { op: 'ready' },
-      { op: 'run', machine, command: { op: 'add', amount: 1 } },
-      { op: 'end', machine, how: 'stop' },
-    ])
-    const steps: Step[] = [{ ...start, machine: 0 }, { op: 'settle' }, ...replacements]
-    const file = join(t.testdir(), 'plan.json')
-    await writeFile(file, formatPlan({ rule: 'oneHolder', world: plainWorld(['counters']), steps }))
-    const { code, output } = await search(t, '--plan', file, '--beside', await releasedPackage())
-    t.equal(code, 0, output)
-    t.match(output, /^writerIds: continued 1, created 2, received 4$/m)
-  },
-)
+t.test(`a counter's writer ID is handed to a peer on ${previousRelease.version}, and taken over from it`, async (t) => {
+  const start = { op: 'start', seeds: [0], profile: 0, listens: true, counterHandoff: true } as const
+  const replacements = [1, 2, 3].flatMap((machine): Step[] => [
+    { ...start, machine, otherRelease: machine === 2 },
+    { op: 'ready' },
+    { op: 'run', machine, command: { op: 'add', amount: 1 } },
+    { op: 'end', machine, how: 'stop' },
+  ])
+  const steps: Step[] = [{ ...start, machine: 0 }, { op: 'settle' }, ...replacements]
+  const file = join(t.testdir(), 'plan.json')
+  await writeFile(file, formatPlan({ rule: 'oneHolder', world: plainWorld(['counters']), steps }))
+  const { code, output } = await search(t, '--plan', file, '--beside', await releasedPackage())
+  t.equal(code, 0, output)
+  t.match(output, /^writerIds: continued 2, created 1, received 5$/m)
+})
 
 t.test(`the search of counter deletions finds no violations with ${previousRelease.version}`, async (t) => {
   const { code, output } = await search(t, '--counters', '--count', '20', '--beside', await releasedPackage())

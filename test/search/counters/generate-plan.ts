@@ -18,7 +18,6 @@ export function generatePlan(seed: number): Plan {
       counterHandoff: randomChance(random, handoffShare),
     })),
     signed: randomChance(random, 0.15),
-    mixedCounters: oneOf(0, counters >> 1, counters),
     loss: oneOf(0, 0, 0.02, 0.1),
     latencyMs: [0.5, oneOf(2, 30)],
     thresholds: Object.fromEntries(

@@ -21,8 +21,6 @@ export class CounterHistory {
   readonly #confirmed: Writes = { added: 0n, deleted: 0n }
   /** Every other bit stays unused, so that subtracting an amount twice produces an impossible total. */
   #nextBit = 1n
-  /** Whether another release has written to the counter, which makes its deletions inexact. */
-  #isMixed = false
   readonly #name: string
   readonly #check: (rule: Rule, holds: boolean, message: () => string) => void
 
@@ -36,18 +34,16 @@ export class CounterHistory {
   }
 
   /** Records an increment in `own`, and returns its amount. */
-  add(own: Writes, isOtherRelease: boolean): number {
+  add(own: Writes): number {
     const bit = this.#nextBit
     this.#nextBit <<= 2n
-    this.#isMixed ||= isOtherRelease
     for (const writes of [own, this.#all]) writes.added |= bit
     return Number(bit)
   }
 
   /** Records in `own` that a peer deleted the counter when it read `value`. */
-  delete(own: Writes, value: number, isOtherRelease: boolean): void {
-    this.#isMixed ||= isOtherRelease
-    if (!this.#isMixed) for (const writes of [own, this.#all]) writes.deleted |= BigInt(value)
+  delete(own: Writes, value: number): void {
+    for (const writes of [own, this.#all]) writes.deleted |= BigInt(value)
   }
 
   confirm({ added, deleted }: Writes): void {
@@ -55,25 +51,21 @@ export class CounterHistory {
     this.#confirmed.deleted |= deleted
   }
 
-  /** Checks what a process of the current release reads at any time, given its own writes. */
-  checkRead(reader: string, value: number, own: Writes): void {
-    if (!this.#isMixed) this.#checkTotal(reader, value, own)
-  }
-
   /** Checks what all peers read once the cluster has settled. */
   checkSettled(values: ReadonlyMap<string, number>): void {
     const disagreement = (): string => `${this.#name} is ${JSON.stringify(Object.fromEntries(values))}`
     this.#check('agrees', new Set(values.values()).size <= 1, disagreement)
-    for (const [reader, value] of values) this.#checkTotal(reader, value, this.#confirmed)
+    for (const [reader, value] of values) this.checkRead(reader, value, this.#confirmed)
   }
 
-  #checkTotal(reader: string, value: number, known: Writes): void {
+  /** Checks a total that a process reads, given the writes that it must know. */
+  checkRead(reader: string, value: number, known: Writes): void {
     const describe = (problem: string, bits: bigint) => (): string =>
       `${reader} reads ${value} from ${this.#name}, which ${problem} ${bits}`
     const bits = BigInt(value)
     const unknown = bits & ~this.#all.added
     this.#check('realIncrements', unknown === 0n, describe('is not a sum of the bits in', this.#all.added))
-    if (unknown !== 0n || this.#isMixed) return
+    if (unknown !== 0n) return
     const [returned, lost] = [bits & known.deleted, known.added & ~this.#all.deleted & ~bits]
     this.#check('staysDeleted', returned === 0n, describe('includes the deleted', returned))
     this.#check('keepsUnseen', lost === 0n, describe('lacks', lost))

@@ -59,13 +59,10 @@ export class CounterOperator {
     switch (step.op) {
       case 'wait':
         return this.#wait(step.ms)
-      case 'sleep': {
-        // The other release's deletions last only a day.
-        const maxMs = this.#beside !== undefined && this.#world.mixedCounters > 0 ? dayMs / 2 : 29 * dayMs
-        if (this.#sleptMs + step.ms > maxMs) await this.#settle()
+      case 'sleep':
+        if (this.#sleptMs + step.ms > 29 * dayMs) await this.#settle()
         this.#sleptMs += step.ms
         return this.#sleep(step.ms)
-      }
       case 'forget':
         await this.#settle()
         for (const peer of step.peers) this.#performPeerStep({ op: 'kill', peer })
@@ -103,7 +100,6 @@ export class CounterOperator {
   }
 
   #write(program: CounterProgram, op: 'add' | 'delete', counter: number): void {
-    if (program.setup.isOtherRelease && counter >= this.#world.mixedCounters) return
     let name = `c${counter}`
     while (this.#counters.get(name)?.isFull === true) name += '+'
     if (!this.#counters.has(name))
@@ -130,9 +126,6 @@ export class CounterOperator {
     slot.program = new CounterProgram({
       label,
       peer: new release.Telepathine(machine.port, seeds, { ...options, persistShared, counterHandoff, ...security }),
-      isOtherRelease: release !== present,
-      // If the other release opens the disk next, it treats a deletion as one of its own.
-      confirmsOnDisk: this.#beside === undefined,
       counters: this.#counters,
       log: (text) => this.#log(text),
       onError: (message, isExpected) => this.#findings.check('errors', isExpected, this.time.nowMs, () => message),

@@ -10,8 +10,6 @@ export interface World {
   readonly peers: readonly { readonly persists: boolean; readonly counterHandoff: boolean }[]
   /** Whether the peers have certificates. */
   readonly signed: boolean
-  /** In a mixed cluster, the other release writes to this many of the counters, and only reads the rest. */
-  readonly mixedCounters: number
   readonly loss: number
   readonly latencyMs: readonly [number, number]
   readonly thresholds: Partial<Record<Threshold, number>>

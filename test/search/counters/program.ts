@@ -5,9 +5,6 @@ import type { CounterHistory, Writes } from './model.js'
 export interface ProgramSetup {
   readonly label: string
   readonly peer: Telepathine
-  readonly isOtherRelease: boolean
-  /** Whether a write is confirmed once it is on this process's disk. */
-  readonly confirmsOnDisk: boolean
   readonly counters: ReadonlyMap<string, CounterHistory>
   readonly log: (text: string) => void
   readonly onError: (message: string, isExpected: boolean) => void
@@ -28,16 +25,16 @@ export class CounterProgram {
   }
 
   add(name: string): void {
-    const { peer, isOtherRelease, log, label } = this.setup
-    const amount = this.#historyOf(name).add(this.#writesTo(name), isOtherRelease)
+    const { peer, log, label } = this.setup
+    const amount = this.#historyOf(name).add(this.#writesTo(name))
     log(`${label} adds ${amount} to ${name}`)
     peer.counter(name).add(amount)
   }
 
   delete(name: string): void {
-    const { isOtherRelease, log, label, peer } = this.setup
+    const { log, label, peer } = this.setup
     log(`${label} deletes ${this.read(name)} from ${name}`)
-    this.#historyOf(name).delete(this.#writesTo(name), this.read(name), isOtherRelease)
+    this.#historyOf(name).delete(this.#writesTo(name), this.read(name))
     peer.counter(name).delete()
   }
 
@@ -50,8 +47,7 @@ export class CounterProgram {
   }
 
   checkReads(): void {
-    const { counters, label, isOtherRelease } = this.setup
-    if (isOtherRelease) return
+    const { counters, label } = this.setup
     for (const [name, history] of counters) history.checkRead(label, this.read(name), this.#writesTo(name))
   }
 
@@ -64,7 +60,7 @@ export class CounterProgram {
   flush(): void {
     const confirm = this.prepareConfirmation()
     this.setup.peer.flushShared().then(
-      () => this.state !== 'dead' && this.setup.confirmsOnDisk && confirm(),
+      () => this.state !== 'dead' && confirm(),
       (error: unknown) => this.#onError(error, errorCodeOf(error) === 'ERR_STOPPED' && this.state !== 'running'),
     )
   }

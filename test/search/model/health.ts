@@ -9,11 +9,8 @@ const entryOverheadBytes = 100
  * The additional bytes that a signed entry stores as proof: a header with an Ed25519 signature, and up to eight hashes.
  */
 const signatureOverheadBytes = 250
-/**
- * The check accepts the rejection of any write that is within this many bytes of `maxValueBytes`. That covers the 302
- * bytes that a 1.9.0 peer in a mixed cluster reserves in each map value.
- */
-const sharedEntryHeaderBytes = 310
+/** The header of a map entry, which counts toward `maxValueBytes`. */
+const sharedEntryHeaderBytes = 8
 
 interface ProcessUsage {
   /**
