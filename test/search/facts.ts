@@ -20,7 +20,13 @@ export type FactOf<Kind extends Fact['is']> = Extract<Fact, { readonly is: Kind 
 export type FactData = OperatorFact | MembershipFact | DataFact | CallFactData | WriterIdEvent
 
 type OperatorFact =
-  | { readonly is: 'launched'; readonly name: string; readonly limits: Limits; readonly listens: boolean }
+  | {
+      readonly is: 'launched'
+      readonly name: string
+      readonly limits: Limits
+      readonly listens: boolean
+      readonly isOtherRelease: boolean
+    }
   /**
    * The peer was started. `seeds` lists the addresses that its seeds currently resolve to, `looksUp` is true if its
    * seed is a hostname, and `wasSilent` is true if its host was down until now.
@@ -39,7 +45,7 @@ type OperatorFact =
    * A network fault started. Depending on `how`, `names` lists the peers on one side of a partition, the peers at both
    * ends of a link, or the peer that can't receive.
    */
-  | { readonly is: 'disturbed'; readonly how: NetworkStep['op']; readonly names: readonly string[] }
+  | { readonly is: 'disturbed'; readonly how: NetworkStep['op'] | 'dnsOutage'; readonly names: readonly string[] }
   /** All network faults were removed. Messages that a `clog` step delayed can keep arriving until time `from`. */
   | { readonly is: 'healed'; readonly from: number }
   /** One of this process's connection attempts was rejected. */
@@ -53,6 +59,8 @@ type OperatorFact =
   | { readonly is: 'throttled'; readonly names: readonly string[]; readonly bandwidth: Bandwidth }
   /** All processes have reported their state for one poll of a `catchUp` step. */
   | { readonly is: 'compared' }
+  /** All processes have reported their state for one poll of a `keepUp` step. */
+  | { readonly is: 'sampled'; readonly limitMs: number }
   | { readonly is: 'skewed' }
   /** The cluster has no faults and has stopped changing, and every process has reported its state. */
   | { readonly is: 'settled' }
@@ -71,6 +79,13 @@ type MembershipFact =
       readonly view: PeerSnapshot
       readonly isComplete: boolean
       readonly isFounder: boolean
+    }
+  /** `joined()` rejected, and the peer keeps trying. `timeout` is the option that the call had, if any. */
+  | {
+      readonly is: 'unjoined'
+      readonly code: 'ERR_DENIED' | 'ERR_TIMEOUT'
+      readonly timeout: number | undefined
+      readonly isComplete: boolean
     }
   | { readonly is: 'stopping' | 'stopped' | 'viewed' | 'inspected' | 'polled'; readonly view: PeerSnapshot }
   /** The peer emitted `start`. */

@@ -2,7 +2,7 @@ import t from 'tap'
 import { thresholds } from '../../lib/common/pure/thresholds.js'
 import { generatePlan } from './generate-plan.js'
 import { features } from './plan.js'
-import { commandsIn } from './rewrite.js'
+import { commandsIn, peakProcessCount } from './rewrite.js'
 import { applyBugSwitches } from './switches.js'
 import { loweredPersistenceThresholds } from './thresholds.js'
 
@@ -28,6 +28,7 @@ t.test('plans still cover every feature, step, command and threshold after known
     'drain',
     'heal',
     'inspect',
+    'keepUp',
     'kill',
     'link',
     'lookups',
@@ -115,6 +116,23 @@ t.test('low-bandwidth plans test both overloads and healed partitions with keys,
   t.strictSame(sorted(kinds), expected)
 })
 
+t.test('plans have joins during an overload of either link, whose writer never runs the other release', async (t) => {
+  const kinds = Array.from({ length: 300 }, (_, seed) => generatePlan(seed, 'usual', true)).flatMap(({ steps }) => {
+    const before = steps.slice(0, steps.findIndex(({ op }) => op === 'keepUp') + 1)
+    const round = before.slice(before.findLastIndex(({ op }) => op === 'settle'))
+    const [throttle, write] = [round.find((step) => step.op === 'throttle'), round.find((step) => step.op === 'run')]
+    if (throttle === undefined) return []
+    const writer = steps.find((step) => step.op === 'start' && step.machine === write?.machine)
+    return [
+      'otherRelease' in writer! ? 'old writer' : 'current writer',
+      'sendBytesPerSecond' in throttle.bandwidth ? 'uplink' : 'downlink',
+      round.filter(({ op }) => op === 'start').length > 1 ? 'together' : 'alone',
+      ...commandsIn(round).map(({ op }) => op),
+    ]
+  })
+  t.strictSame(sorted(kinds), ['alone', 'current writer', 'downlink', 'say', 'set', 'together', 'uplink'])
+})
+
 t.test('plans enable counterHandoff for none, some or all of the processes', async (t) => {
   const kinds = plans.flatMap(({ world, steps }) => {
     const options = steps.flatMap((step) => (step.op === 'start' ? String(step.counterHandoff === true) : []))
@@ -125,6 +143,6 @@ t.test('plans enable counterHandoff for none, some or all of the processes', asy
 
 t.test('the generated maxPeers limit is large enough for a cluster that grows from one peer to ten', async (t) => {
   const { world, steps } = generatePlan(1_798_708_032)
-  t.equal(steps.filter(({ op }) => op === 'start').length, 10)
+  t.equal(peakProcessCount(steps), 10)
   t.equal(Math.min(...world.profiles.map(({ maxPeers }) => maxPeers)), 10)
 })

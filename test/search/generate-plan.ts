@@ -7,6 +7,7 @@ import type { Threshold } from '../../lib/common/pure/thresholds.js'
 import { generateCallLimits } from './calls/generate-plan.js'
 import { CounterHandoffGenerator } from './counter-handoffs.js'
 import { MissedDataStepGenerator } from './gaps.js'
+import { HardJoinGenerator } from './hard-joins.js'
 import { SustainedFaultGenerator } from './sustained-faults.js'
 import { LowBandwidthGenerator } from './low-bandwidth.js'
 import { defaultLimits, features, type Limits, type Plan, type Step, type World } from './plan.js'
@@ -40,7 +41,7 @@ export function generatePlan(seed: number, size = runSizeForSeed(seed), isMixed 
   const world = generateWorld(seed, size, random.fork('world'))
   const peers = pickPeerCount(size, random.fork('peers'))
   const script = new StepGenerator({ world, size, peers, isMixed }, random.fork('steps'))
-  const steps = script.generate()
+  const steps = withJoinTimeouts(script.generate(), seededRandom(seed).fork('join timeouts'))
   const lasting = seededRandom(seed).fork('lasting')
   if (size === 'usual' && randomChance(lasting, sustainedFaultChance))
     steps.push(...new SustainedFaultGenerator({ world, steps }, lasting).generate())
@@ -57,12 +58,26 @@ export function generatePlan(seed: number, size = runSizeForSeed(seed), isMixed 
       : []
   steps.push(...gapRounds)
   // Two kinds of step must finish within a time limit: catching up on low-bandwidth links, and joining while keys are
-  // being overwritten (see `gaps.ts`). In the latter, a joining peer waits at most 10 s for those keys.
+  // being overwritten (see `gaps.ts`). In the latter, a peer waits at most 10 s for a source that runs 2.0.0.
   const hasTimeLimit = last.length > 0 || (gapRounds.length > 0 && world.features.includes('keys'))
   const maxPeers = Math.max(2 * peers + 4, peakProcessCount(steps))
   const profiles = world.profiles.map(limitPeers(maxPeers, random))
   const plan = { world: { ...(hasTimeLimit ? withDefaultUpdateMarks(world) : world), profiles }, steps }
-  return withCounterHandoff(plan, size, isMixed, seededRandom(seed).fork('counter handoff'))
+  const whole = withCounterHandoff(plan, size, isMixed, seededRandom(seed).fork('counter handoff'))
+  return size === 'usual' ? withHardJoins(whole, isMixed, seededRandom(seed).fork('hard joins')) : whole
+}
+
+/** Makes a random fraction of the processes continue with an incomplete peer, if their join takes too long. */
+function withJoinTimeouts(steps: readonly Step[], random: Random): Step[] {
+  const share = pick(random, [0, 0.5, 1, 1]) as number
+  const joinTimeoutMs = pick(random, [1_000, 5_000, 5_000]) as number
+  return steps.map((step) => (step.op === 'start' && randomChance(random, share) ? { ...step, joinTimeoutMs } : step))
+}
+
+function withHardJoins(plan: Plan, isMixed: boolean, random: Random): Plan {
+  const rounds = new HardJoinGenerator(plan, isMixed, random).generate()
+  const hasTimeLimit = rounds.some(({ op }) => op === 'keepUp')
+  return { world: hasTimeLimit ? withDefaultUpdateMarks(plan.world) : plan.world, steps: [...plan.steps, ...rounds] }
 }
 
 /**

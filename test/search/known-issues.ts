@@ -8,8 +8,8 @@ import { commands, limitRange, type BugSwitch } from './rewrite.js'
 export const knownIssues: Readonly<Record<string, BugSwitch>> = {
   /**
    * Overload delays heartbeats. If UDP is disabled, they are queued behind broadcasts. With UDP, some are dropped,
-   * which the `local` preset doesn't always tolerate. The workaround removes the commands that cause overload, which
-   * are the only ones that have a `pace` without a `stride`.
+   * which the `local` preset doesn't always tolerate. The workaround removes the commands that overload the links
+   * between settled members, which are the only ones that have a `pace` without a `stride`.
    */
   'overload-delays-heartbeats': commands((command, { world }) =>
     (!world.udp || world.pace === 'local') && 'pace' in command && command.pace.stride === undefined

@@ -22,7 +22,7 @@ const settleTimesMs = { brief: [2_000, 1_000], long: [convergenceTimeoutMs, 5_00
 const maxSettlePolls = 100
 /** Time limit for `joined()`, `stop()`, or a response from a process. */
 const waitTimeoutMs = 120_000
-/** The interval between polls in the `catchUp` step. */
+/** The interval between polls in the `catchUp` and `keepUp` steps. */
 const pollIntervalMs = 1_000
 /** Maximum number of peers that send test calls to each other after the cluster has settled. */
 const maxProbePeers = 5
@@ -31,7 +31,8 @@ interface ManagedProcess {
   readonly number: number
   readonly machine: number
   readonly seeds: StartStep['seeds']
-  phase: 'joining' | 'joined' | 'stopping' | 'stopped'
+  /** A process is `unjoined` while it continues after a rejection of `joined()`. */
+  phase: 'joining' | 'unjoined' | 'joined' | 'stopping' | 'stopped'
   stalledUntil: number
   /** Whether the process has yet to respond to the last command from `#sendToAllAndWait`. */
   isAwaitingResponse: boolean
@@ -69,6 +70,7 @@ export class SearchOperator {
     const process = this.#byNumber[fact.by - 1]
     if (process === undefined) return
     if (fact.is === 'joined' || fact.is === 'stopping' || fact.is === 'stopped') process.phase = fact.is
+    if (fact.is === 'unjoined' && process.phase === 'joining') process.phase = fact.is
     if (fact.is === 'stopping' || fact.is === 'held') this.#needsLongSettle = true
     // A process is stalled either by a `stall` step or by a handler that blocks.
     if (fact.is === 'stalled') process.stalledUntil = Math.max(process.stalledUntil, fact.at + fact.ms)
@@ -98,7 +100,7 @@ export class SearchOperator {
         return stage.wait(step.ms)
       case 'ready':
         return stage.wait(waitTimeoutMs * this.#slowness, () =>
-          this.#getRunningProcesses().every(({ phase }) => phase === 'joined'),
+          this.#getRunningProcesses().every(({ phase }) => phase !== 'joining'),
         )
       case 'settle':
         return this.#settle()
@@ -106,7 +108,9 @@ export class SearchOperator {
         for (const { machine } of this.#getRunningProcesses()) this.#send(machine, step)
         return undefined
       case 'catchUp':
-        return this.#catchUp()
+        return this.#sendToAllAndWait('disarm').then(() => this.#poll({ is: 'compared' }))
+      case 'keepUp':
+        return this.#poll({ is: 'sampled', limitMs: step.limitMs })
       case 'visit':
         return this.#runShortLivedPeers(step)
       case 'stall':
@@ -119,6 +123,21 @@ export class SearchOperator {
     }
   }
 
+  /**
+   * Ends a run. A peer can still be joining after a `settle` step, so this waits for as long as the model may allow it,
+   * and then settles again.
+   */
+  async finishJoins(): Promise<void> {
+    const haveJoined = (): boolean => this.#getRunningProcesses().every(({ phase }) => phase === 'joined')
+    if (haveJoined()) return
+    const forgetMs = Math.max(...this.#world.profiles.map(({ forgetAfterMS }) => forgetAfterMS))
+    await this.#stage.wait(forgetMs + waitTimeoutMs * this.#slowness, haveJoined)
+    for (const { number, phase } of this.#getRunningProcesses())
+      if (phase !== 'joined') this.#report(0, { is: 'broke', how: 'hang', message: `process ${number} never joined` })
+    this.#needsLongSettle = true
+    await this.#settle()
+  }
+
   #applyNetworkStep(step: NetworkStep): void {
     const stage = this.#stage
     if (step.op === 'clog') this.#cloggedUntil = Math.max(this.#cloggedUntil, stage.now() + step.ms)
@@ -128,6 +147,7 @@ export class SearchOperator {
     else {
       const names = getAffectedMachines(step).map((each) => stage.addressOf(each))
       if (step.op === 'throttle') this.#report(0, { is: 'throttled', names, bandwidth: step.bandwidth })
+      else if (step.op === 'lookups' && step.isOutage) this.#report(0, { is: 'disturbed', how: 'dnsOutage', names })
       else this.#report(0, { is: 'disturbed', how: step.op, names })
       this.#needsLongSettle = true
     }
@@ -141,6 +161,7 @@ export class SearchOperator {
     listens,
     otherRelease = false,
     counterHandoff = false,
+    joinTimeoutMs,
   }: StartStep): Promise<void> | undefined | void {
     const stage = this.#stage
     const previous = this.#processes.get(machine)
@@ -160,9 +181,12 @@ export class SearchOperator {
     const limits = world.profiles[profile % world.profiles.length] ?? defaultLimits
     const named = this.#updateDNS()
     const addresses = seeds === 'name' ? named : seeds.map((seed) => stage.addressOf(seed))
-    this.#report(process.number, { is: 'launched', name: stage.addressOf(machine), limits, listens })
-    const setup = { number: process.number, world, limits, listens, counterHandoff, seeds: addresses }
-    const launching = stage.launch(machine, setup, otherRelease)
+    const isOtherRelease = otherRelease && stage.hasOtherRelease
+    this.#report(process.number, { is: 'launched', name: stage.addressOf(machine), limits, listens, isOtherRelease })
+    // In 2.0.0, `joined()` takes no options, and resolves after 5 s without progress.
+    const options = { counterHandoff, joinTimeoutMs: isOtherRelease ? undefined : joinTimeoutMs }
+    const setup = { number: process.number, world, limits, listens, ...options, seeds: addresses }
+    const launching = stage.launch(machine, setup, isOtherRelease)
     return launching === undefined ? this.#startPeer(process) : launching.then(() => this.#startPeer(process))
   }
 
@@ -256,11 +280,11 @@ export class SearchOperator {
     await this.#sendProbeCalls()
   }
 
-  async #catchUp(): Promise<void> {
-    await this.#sendToAllAndWait('disarm')
+  /** Polls the processes, and reports `fact` after each poll, until the model has reached a verdict. */
+  async #poll(fact: FactData): Promise<void> {
     for (;;) {
       await this.#sendToAllAndWait('poll')
-      this.#report(0, { is: 'compared' })
+      this.#report(0, fact)
       if (!this.#isCatchingUp()) return
       await this.#stage.wait(pollIntervalMs)
     }
@@ -340,5 +364,5 @@ function getAffectedMachines(step: NetworkStep): readonly number[] {
 }
 
 function isRunning({ phase }: ManagedProcess): boolean {
-  return phase === 'joining' || phase === 'joined'
+  return phase !== 'stopping' && phase !== 'stopped'
 }

@@ -88,7 +88,7 @@ export type Step =
   | { readonly op: 'cycle'; readonly machine: number; readonly ms: number }
   | { readonly op: 'run'; readonly machine: number; readonly command: Command }
   | { readonly op: 'wait'; readonly ms: number }
-  /** Waits until `joined()` has resolved in all processes. */
+  /** Waits until a `joined()` call has resolved or rejected in every process. */
   | { readonly op: 'ready' }
   /** Removes all faults, waits until the cluster stops changing, and reads every process's state. */
   | { readonly op: 'settle' }
@@ -99,6 +99,11 @@ export type Step =
    * out. Doesn't remove any faults.
    */
   | { readonly op: 'catchUp' }
+  /**
+   * Polls the processes for up to `limitMs` while the writes continue, until each has joined and has values that are at
+   * least as recent as the start of this step.
+   */
+  | { readonly op: 'keepUp'; readonly limitMs: number }
   /**
    * Runs one short-lived process on each of `count` machines, one after another, starting with machine `first`. Each
    * process joins through machine `seed`, and then stops.
@@ -121,6 +126,8 @@ export interface StartStep {
   readonly otherRelease?: boolean
   /** The peer's `counterHandoff` option. */
   readonly counterHandoff?: boolean
+  /** The `timeout` of an additional `joined()` call, after which a `ready` step continues with an incomplete peer. */
+  readonly joinTimeoutMs?: number
 }
 
 /** Faults that can only be injected in a simulation. */
@@ -129,8 +136,8 @@ export type NetworkStep =
    * Splits the network. With `reject`, each side rejects the other's connections, as if it had a different network key.
    */
   | { readonly op: 'partition' | 'reject'; readonly machines: readonly number[] }
-  /** DNS lookups for the seed hostname fail. */
-  | { readonly op: 'lookups' }
+  /** DNS reports that the seed hostname doesn't exist or, with `isOutage`, doesn't respond. */
+  | { readonly op: 'lookups'; readonly isOutage?: boolean }
   | { readonly op: 'link'; readonly from: number; readonly to: number; readonly changes: Partial<Conditions> }
   | { readonly op: 'clog'; readonly from: number; readonly to: number; readonly ms: number }
   | { readonly op: 'weather'; readonly changes: Partial<Conditions> }

@@ -35,6 +35,7 @@ export interface ProcessSetup {
   readonly limits: Limits
   readonly listens: boolean
   readonly counterHandoff: boolean
+  readonly joinTimeoutMs: number | undefined
   readonly seeds: readonly string[]
 }
 
@@ -158,22 +159,37 @@ export class SearchProgram {
 
   #start(): void {
     this.#isRunning = true
-    const peer = this.#peer.start()
+    this.#peer.start()
+    void this.#awaitJoin()
+    const { joinTimeoutMs } = this.#setup
+    if (joinTimeoutMs !== undefined) void this.#tryJoin(joinTimeoutMs)
+  }
+
+  /** Calls `joined()` again after each rejection, until it resolves or the peer stops. */
+  async #awaitJoin(): Promise<void> {
+    const peer = this.#peer
+    let outcome = await this.#tryJoin()
+    while (outcome === 'rejected') outcome = await this.#tryJoin()
+    if (outcome === 'ended') return
+    this.#env.report({ is: 'joined', view: this.#readView(), isComplete: peer.isComplete, isFounder: peer.isFounder })
+  }
+
+  async #tryJoin(timeout?: number): Promise<'resolved' | 'rejected' | 'ended'> {
     const { report } = this.#env
-    peer.joined().then(
-      () =>
-        this.#isRunning &&
-        report({
-          is: 'joined',
-          view: this.#readView(),
-          isComplete: peer.isComplete,
-          isFounder: peer.isFounder,
-        }),
-      (error: unknown) => {
-        if (codeOf(error) !== 'ERR_STOPPED')
-          report({ is: 'broke', how: 'crash', message: `joined(): ${String(error)}` })
-      },
-    )
+    const stops = this.#stopCount
+    try {
+      await (timeout === undefined ? this.#peer.joined() : this.#peer.joined({ timeout }))
+      return stops === this.#stopCount ? 'resolved' : 'ended'
+    } catch (error) {
+      const code = codeOf(error)
+      if (code === 'ERR_DENIED' || code === 'ERR_TIMEOUT') {
+        if (stops !== this.#stopCount) return 'ended'
+        report({ is: 'unjoined', code, timeout, isComplete: this.#peer.isComplete })
+        return 'rejected'
+      }
+      if (code !== 'ERR_STOPPED') report({ is: 'broke', how: 'crash', message: `joined(): ${String(error)}` })
+      return 'ended'
+    }
   }
 
   async #stop(drains: boolean): Promise<void> {

@@ -33,6 +33,7 @@ export async function freePort(): Promise<number> {
 /** Runs peers as processes with real sockets. Each machine has its own loopback address, which requires Linux. */
 export class RealStage implements Stage {
   readonly hasExactTiming = false
+  readonly hasOtherRelease = false
   readonly #port: number
   readonly #record: (fact: Fact) => void
   readonly #children = new Map<number, ChildProcess>()

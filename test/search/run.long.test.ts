@@ -8,10 +8,18 @@ import { search } from './fixtures/search.js'
  * lower minimums, because they apply only in rare situations.
  */
 const minChecks = 20
-const minRareChecks: Partial<Record<Rule, number>> = { crash: 1, rejection: 1, refusal: 5, patience: 5, rejected: 3 }
+const minRareChecks: Partial<Record<Rule, number>> = {
+  crash: 1,
+  rejection: 1,
+  refusal: 5,
+  patience: 5,
+  rejected: 3,
+  discovery: 3,
+}
 /** Saved plans that exercise the rules that few random seeds reach. */
 const plans: Partial<Record<Rule, string>> = {
   omission: 'fixtures/omissions',
+  olderSender: 'kept/older-sender-is-not-counted',
   concurrentJoin: 'kept/concurrent-join-hears-old-events',
 }
 

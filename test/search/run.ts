@@ -1,5 +1,5 @@
 import { inspect } from 'node:util'
-import { present, type Release } from '../../simulation/release.js'
+import type { Release } from '../../simulation/release.js'
 import type { Fact } from './facts.js'
 import { SearchModel } from './model/model.js'
 import type { Finding, Rule } from './model/rules.js'
@@ -37,7 +37,7 @@ export interface SearchOutcome {
  * a time.
  */
 export async function run({ world, steps }: Plan, options: RunOptions = {}): Promise<SearchOutcome> {
-  const { beside = present, isReal = false, unchecked = [], trace } = options
+  const { beside, isReal = false, unchecked = [], trace } = options
   const tally = new Tally()
   let facts: Fact[] = []
   const record = (fact: Fact): void => {
@@ -71,6 +71,7 @@ export async function run({ world, steps }: Plan, options: RunOptions = {}): Pro
       if (step.op === 'settle' || (step.op === 'inspect' && !isReal)) checkFacts()
       if (model.findings.length > 0) break
     }
+    if (model.findings.length === 0) await operator.finishJoins()
   } catch (error) {
     crashed(error)
   } finally {

@@ -77,6 +77,10 @@ function smallerSteps(step: Step): Step[] {
     const { counterHandoff: _, ...plain } = step
     return [plain]
   }
+  if (step.op === 'start' && step.joinTimeoutMs !== undefined) {
+    const { joinTimeoutMs: _, ...patient } = step
+    return [patient]
+  }
   return 'ms' in step && Math.abs(step.ms) > 100 ? [{ ...step, ms: Math.round(step.ms / 2) }] : []
 }
 

@@ -20,6 +20,7 @@ const maxEventsPerInstant = 2_000_000
 /** Runs peers on simulated machines, with virtual time and a virtual network. */
 export class SimulatedStage implements Stage {
   readonly hasExactTiming = true
+  readonly hasOtherRelease: boolean
   readonly #world: World
   readonly #otherRelease: Release
   readonly #record: (fact: Fact) => void
@@ -33,12 +34,14 @@ export class SimulatedStage implements Stage {
   /** The machines that the seed hostname resolves to, unless lookups are failing. */
   #dnsRecords: readonly number[] = []
   #areLookupsFailing = false
+  #hasDNSOutage = false
   /** Whether the two sides of the partition reject each other's connections. */
   #isRejecting = false
 
-  constructor(world: World, otherRelease: Release, record: (fact: Fact) => void) {
+  constructor(world: World, otherRelease: Release | undefined, record: (fact: Fact) => void) {
     this.#world = world
-    this.#otherRelease = otherRelease
+    this.hasOtherRelease = otherRelease !== undefined
+    this.#otherRelease = otherRelease ?? present
     this.#record = record
     this.#random = seededRandom(world.seed)
     const noopListener = { sent: () => {}, delivered: () => {} }
@@ -80,6 +83,7 @@ export class SimulatedStage implements Stage {
     transport.now = () => this.now()
     transport.onNewPeak = (to, count, ms) =>
       this.#record({ at: this.now(), by: setup.number, is: 'dialled', address: to, count, ms })
+    transport.hasDNSOutage = () => this.#hasDNSOutage
     transport.tryReject = (to, reject) => {
       const other = this.#isRejecting ? this.#network.machine(to) : undefined
       if (other?.socket === undefined || other.group === machine.group) return false
@@ -132,6 +136,7 @@ export class SimulatedStage implements Stage {
     switch (step.op) {
       case 'lookups':
         this.#areLookupsFailing = true
+        this.#hasDNSOutage = step.isOutage === true
         return void this.setDNSRecords(this.#dnsRecords)
       case 'partition':
       case 'reject':
@@ -152,7 +157,7 @@ export class SimulatedStage implements Stage {
         for (const machine of step.machines) network.throttle(indexOf(machine), step.bandwidth)
         return
       case 'heal':
-        this.#areLookupsFailing = this.#isRejecting = false
+        this.#areLookupsFailing = this.#hasDNSOutage = this.#isRejecting = false
         this.setDNSRecords(this.#dnsRecords)
         network.set({ ...localNetwork, latencyMs: this.#world.latencyMs })
         return network.heal()

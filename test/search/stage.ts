@@ -7,6 +7,8 @@ export interface Stage {
    * Whether times are exact. Real processes compete for the CPU, so the model skips or relaxes time limits for them.
    */
   readonly hasExactTiming: boolean
+  /** Whether the cluster is mixed. If not, all processes run the current sources. */
+  readonly hasOtherRelease: boolean
   /** Returns the time in milliseconds, on a clock that all processes share. */
   now(): number
   /** Waits until `isDone` returns true, or for at most `ms`. */

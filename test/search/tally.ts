@@ -32,6 +32,7 @@ export class Tally {
     if (fact.is === 'crossed') this.addAll('thresholds', fact.counts)
     else if (fact.is === 'refused') this.#add('faults', `${fact.op}:${fact.code}`)
     else if (fact.is === 'failed') this.#add('faults', `call:${fact.code}`)
+    else if (fact.is === 'unjoined') this.#add('faults', `joined${fact.timeout ? '+timeout' : ''}:${fact.code}`)
     else if (fact.is === 'peer:stop') this.#add('faults', `peer:${fact.reason}`)
     else if (isWriterIdEvent(fact)) this.addWriterIdEvent(fact)
     else if (/^(held|missed|threw|peer:forgotten|peer:rejected)$/.test(fact.is)) this.#add('faults', fact.is)

@@ -6,91 +6,87 @@ import { run } from '../run.js'
 import { plainWorld } from '../fixtures/world.js'
 
 const world = plainWorld([])
-const gaveUp = [{ rule: 'founding', message: /^process 3 .* has given up without a fault/ }]
 
-const start = (machine: number, seeds: number[]): Step => ({ op: 'start', machine, seeds, profile: 0, listens: false })
+const start = (machine: number, seeds: number[] | 'name', joinTimeoutMs?: number): Step => ({
+  op: 'start',
+  machine,
+  seeds,
+  profile: 0,
+  listens: false,
+  ...(joinTimeoutMs !== undefined && { joinTimeoutMs }),
+})
 const wait = (ms: number): Step => ({ op: 'wait', ms })
 
-/** Returns the violations that the model would report if the recorded `joined()` result had the given `changes`. */
-function findingsIf(changes: object, joined: Fact | undefined, facts: readonly Fact[], ofWorld = world) {
+/** Returns the violations that the model would report if `fact` had the given `changes`, and ended the run. */
+function findingsIf(changes: object, fact: Fact | undefined, facts: readonly Fact[], ofWorld = world) {
   const model = new SearchModel(ofWorld, true)
-  for (const fact of facts.slice(0, facts.indexOf(joined!))) model.onFact(fact)
-  model.onFact({ ...joined, ...changes } as Fact)
+  for (const earlier of facts.slice(0, facts.indexOf(fact!))) model.onFact(earlier)
+  model.onFact({ ...fact, ...changes } as Fact)
   return model.findings
 }
 
-/**
- * Runs a plan in which process 1 rejects process 2 and then stops. After `ms`, process 3 starts, by default with
- * process 2 as its seed.
- */
-async function joinAfterRejection(ms: number, seeds = [1], ...later: Step[]) {
-  const steps: Step[] = [
-    { op: 'reject', machines: [0] },
-    start(0, []),
-    start(1, [0, 1]),
-    wait(100),
-    { op: 'end', machine: 0, how: 'stop' },
-    { op: 'heal' },
-    wait(ms),
-    start(2, seeds),
-    ...later,
-  ]
+/** Runs a plan in which process 2 starts during `fault`, which ends after `ms`. */
+async function joinDuring(fault: Step, ms: number, joiner = start(1, 'name')) {
+  const steps: Step[] = [start(0, []), { op: 'settle' }, fault, joiner, wait(ms), { op: 'heal' }]
   const facts: Fact[] = []
   const { findings } = await run({ world, steps }, { trace: (fact) => facts.push(fact) })
-  return { facts, findings, joined: facts.find(({ is, by }) => is === 'joined' && by === 3) }
+  const [unjoined, joined] = ['unjoined', 'joined'].map((kind) => facts.find(({ is, by }) => is === kind && by === 2))
+  const withoutRejections = facts.filter(({ is }) => is !== 'unjoined')
+  return { facts, findings, unjoined: unjoined!, joined: joined!, withoutRejections }
 }
 
-t.test('a peer may give up joining if its seed was recently rejected by another peer', async (t) => {
-  const { findings, joined } = await joinAfterRejection(20_000)
-  t.match(joined, { isComplete: false })
-  t.strictSame(findings, [])
-})
-
-t.test('a peer must not give up joining if its seed was rejected more than 30 s earlier', async (t) => {
-  const { facts, findings, joined } = await joinAfterRejection(31_000)
-  t.match(joined, { isComplete: true })
-  t.strictSame(findings, [])
-  t.match(findingsIf({ isComplete: false }, joined, facts), gaveUp)
-})
-
-t.test('a peer must not give up joining if its seed was rejected 28 s before the join started', async (t) => {
-  const { facts, findings, joined } = await joinAfterRejection(28_000, [1], wait(3_000))
-  t.strictSame(findings, [])
-  t.match(findingsIf({ isComplete: false, at: joined!.at + 5_000 }, joined, facts), gaveUp)
-})
-
-t.test('a join that starts 21 to 25 s after its seed was rejected causes no violation', async (t) => {
-  for (let ms = 21_000; ms <= 25_000; ms += 250)
-    t.strictSame((await joinAfterRejection(ms, [1], wait(10_000))).findings, [], `${ms} ms`)
-})
-
-t.test('a peer may give up joining if its seed depends on another seed that was recently rejected', async (t) => {
-  const { facts, findings } = await joinAfterRejection(15_000, [1], start(3, [2]), wait(10_000))
-  t.match(
-    facts.find(({ is, by }) => is === 'joined' && by === 4),
-    { isComplete: false },
+t.test('joined() must reject with ERR_DENIED while the seeds reject the peer, and resolve afterward', async (t) => {
+  const { facts, findings, unjoined, joined, withoutRejections } = await joinDuring(
+    { op: 'reject', machines: [1] },
+    20_000,
   )
   t.strictSame(findings, [])
+  t.match(unjoined, { code: 'ERR_DENIED' })
+  t.match(joined, { isComplete: true })
+  t.match(findingsIf({}, joined, withoutRejections), [{ rule: 'joinDenied' }], 'no rejection')
+  t.match(findingsIf({ code: 'ERR_TIMEOUT' }, unjoined, facts), [{ rule: 'joinTimeout' }], 'wrong code')
+  t.match(findingsIf({ isComplete: true }, unjoined, facts), [{ rule: 'rejected' }], 'complete')
 })
 
-t.test('a peer must not give up joining because an unrelated peer was rejected', async (t) => {
-  const { facts, joined } = await joinAfterRejection(20_000, [], wait(3_000))
-  t.match(findingsIf({ isComplete: false }, joined, facts), gaveUp)
+t.test('joined() must reject with ERR_TIMEOUT after 90 s without data, and resolve afterward', async (t) => {
+  const { facts, findings, unjoined, joined, withoutRejections } = await joinDuring(
+    { op: 'lookups', isOutage: true },
+    100_000,
+  )
+  t.strictSame(findings, [])
+  t.match(unjoined, { code: 'ERR_TIMEOUT' })
+  t.match(joined, { isComplete: true, isFounder: false })
+  t.match(findingsIf({}, joined, withoutRejections), [{ rule: 'joinTimeout' }], 'no rejection')
+  t.match(findingsIf({ at: unjoined.at - 5_000 }, unjoined, facts), [{ rule: 'joinTimeout' }], 'early rejection')
+  t.match(findingsIf({ code: 'ERR_DENIED' }, unjoined, facts), [{ rule: 'joinDenied' }], 'wrong code')
+  t.match(findingsIf({ at: joined.at + 20_000 }, joined, facts), [{ rule: 'joinTime' }], 'late recovery')
 })
 
-t.test('a peer whose seeds are down may give up joining after 5 s, unless it is a seed itself', async (t) => {
-  const join = async (...steps: Step[]) => {
-    const facts: Fact[] = []
-    const { findings } = await run({ world, steps: [...steps, wait(10_000)] }, { trace: (fact) => facts.push(fact) })
-    t.strictSame(findings, [])
-    return { facts, joined: facts.findLast(({ is }) => is === 'joined') }
-  }
-  const client = await join(start(1, [0]))
-  t.match(client.joined, { isComplete: false })
-  t.match(findingsIf({ at: client.joined!.at - 1_000 }, client.joined, client.facts), [{ rule: 'patience' }])
-  t.match((await join(start(1, [0]), start(2, [1]))).joined, { by: 2, isComplete: false }, 'its seed is waiting')
-  const seed = await join(start(1, [0, 1]))
-  t.match(findingsIf({ isComplete: false }, seed.joined, seed.facts), [{ rule: 'founding' }])
+t.test('joined() must reject at its timeout', async (t) => {
+  const { facts, findings, unjoined } = await joinDuring(
+    { op: 'partition', machines: [1] },
+    20_000,
+    start(1, [0], 5_000),
+  )
+  t.strictSame(findings, [])
+  for (const ms of [-100, 100])
+    t.match(findingsIf({ at: unjoined.at + ms }, unjoined, facts), [{ rule: 'joinTimeout' }])
+})
+
+t.test('a peer must not found a cluster during a DNS outage', async (t) => {
+  const { facts, unjoined } = await joinDuring({ op: 'lookups', isOutage: true }, 100_000)
+  const { view } = facts.find((fact) => fact.is === 'joined')!
+  const founded = { is: 'joined', view, isComplete: true, isFounder: true }
+  t.match(findingsIf(founded, unjoined, facts), [{ rule: 'discovery' }])
+})
+
+t.test('a peer whose seeds are down must found a cluster after about a minute', async (t) => {
+  const facts: Fact[] = []
+  const { findings } = await run({ world, steps: [start(1, [0])] }, { trace: (fact) => facts.push(fact) })
+  const joined = facts.find(({ is }) => is === 'joined')
+  t.strictSame(findings, [])
+  t.match(joined, { isComplete: true, isFounder: true })
+  t.match(findingsIf({ at: 85_000 }, joined, facts), [{ rule: 'joinTime' }])
 })
 
 t.test('with small send buffers, the join deadline grows with the size of the current data', async (t) => {

@@ -1,5 +1,6 @@
 import { kernelBufferBytes } from '../../../simulation/world/link.js'
 import type { Fact, FactOf, PeerSnapshot } from '../facts.js'
+import { rejectionMemoryMs } from './join-rejections.js'
 import type { RuleChecker } from './rules.js'
 import type { SubModel, ProcessState, RunGroundTruth } from './truth.js'
 
@@ -20,11 +21,6 @@ const dnsGraceMs = 3_800
 const silentSeedsMs = 60_000
 /** Time limit for `stop()` on the last remaining peer. */
 const maxLastPeerStopMs = 1_100
-/**
- * How long a peer remembers that its seeds rejected it. During this time the peer can't finish joining, and any peers
- * that use it as a seed keep waiting instead of founding a cluster.
- */
-const rejectionMemoryMs = 30_000
 
 interface Write {
   readonly bytes: number
@@ -47,6 +43,8 @@ export class JoinModel implements SubModel {
   readonly #warnedAtStop = new Set<ProcessState>()
   /** When a seed last rejected each process. */
   readonly #rejectedAt = new Map<ProcessState, number>()
+  /** For each process, the latest time at which a peer exited while that process was incomplete. */
+  readonly #mayHaveLostDonorAt = new Map<ProcessState, number>()
   /**
    * The size of each value and event, and the time at which it stops being current. These are only recorded if the plan
    * lowers the `highWaterMarkBytes` threshold.
@@ -63,11 +61,13 @@ export class JoinModel implements SubModel {
   onFact(fact: Fact, process: ProcessState): void {
     if (/^(set|deleted|added|said|saw)$/.test(fact.is)) this.#writers.add(process)
     if (this.#truth.world.thresholds.highWaterMarkBytes !== undefined) this.#recordWrite(fact)
+    if (fact.is === 'stopped' || fact.is === 'killed') this.#recordExit(process)
     if (fact.is === 'set' || fact.is === 'added') this.#setters.add(process)
     else if (fact.is === 'started') for (const set of [this.#setters, this.#warnedAtStop]) set.delete(process)
     else if (fact.is === 'unshared') this.#warnedAtStop.add(process)
     else if (fact.is === 'turned away') this.#rejectedAt.set(process, fact.at)
     else if (fact.is === 'stopped') this.#checkStop(process)
+    else if (fact.is === 'unjoined' && fact.timeout === undefined) this.#checkRejection(process, fact)
     else if (fact.is === 'joined') {
       this.#checkJoinTime(process)
       this.#checkResult(process, fact)
@@ -86,13 +86,40 @@ export class JoinModel implements SubModel {
     this.#latestWrites.set(id, write)
   }
 
+  #recordExit(leaver: ProcessState): void {
+    for (const each of this.#truth.running())
+      if (each !== leaver && !each.wasComplete) this.#mayHaveLostDonorAt.set(each, this.#truth.now)
+  }
+
   #checkJoinTime(process: ProcessState): void {
     const truth = this.#truth
     if (!truth.hasExactTiming) return this.#check.excuse('joinTime')
-    const ms = truth.now - process.startedAt
-    const delayMs = truth.maxDelaySince(process.startedAt) + this.#extraTransferMs(process)
-    const limit = (truth.isFaultFree ? maxJoinMs : maxJoinWithFaultsMs) + delayMs
-    this.#check('joinTime', ms <= limit, () => `${process.label} took ${ms} ms`)
+    const { label, startedAt, isOtherRelease } = process
+    // In 2.0.0, `joined()` resolves in time even if the peer can't join.
+    const since = isOtherRelease ? startedAt : this.#getUnblockedAt(process)
+    const ms = truth.now - since
+    const delayMs = truth.maxDelaySince(since) + this.#extraTransferMs(process)
+    const limit = (truth.isFaultFree && since === startedAt ? maxJoinMs : maxJoinWithFaultsMs) + delayMs
+    this.#check('joinTime', ms <= limit, () => `${label} was joining for ${ms} ms without an obstacle`)
+  }
+
+  /**
+   * Returns the time from which nothing may keep a peer from joining. Besides a fault, the obstacles are a recent
+   * rejection, unresponsive seeds and a lost donor, at this peer or one that its seeds lead to. Those three don't apply
+   * if a complete seed has been running throughout.
+   */
+  #getUnblockedAt(process: ProcessState): number {
+    const truth = this.#truth
+    const others = truth.processes.filter((other) => other !== process && other.portClosedAt >= process.startedAt)
+    const hasDonor = process.seeds.some(
+      (seed) => seed.isRunning && seed.wasComplete && seed.joinedAt <= process.startedAt,
+    )
+    const waits = (hasDonor ? [] : [process, ...findIndirectSeeds(process, others)]).flatMap((each) => [
+      (this.#rejectedAt.get(each) ?? -Infinity) + rejectionMemoryMs,
+      this.#getSeedWaitEnd(each) + each.stalledMs,
+      (this.#mayHaveLostDonorAt.get(each) ?? -Infinity) + each.limits.forgetAfterMS,
+    ])
+    return Math.max(process.startedAt, truth.reach.faultsUntil, truth.reach.lookupsFailUntil, ...waits)
   }
 
   /**
@@ -120,37 +147,56 @@ export class JoinModel implements SubModel {
   }
 
   /**
-   * Whether `process` may have been waiting for its seeds at some time after `since`. That requires that it isn't a
-   * seed itself, and that none of its seeds has been running since it started.
+   * Returns the time until which `process` may wait for its seeds. It only waits if it isn't a seed itself, and none of
+   * its seeds has been running since it started.
    */
-  #mayHaveWaitedForSeeds(process: ProcessState, since: number): boolean {
-    if (process.isOwnSeed || process.seedAddresses.length === 0) return false
+  #getSeedWaitEnd(process: ProcessState): number {
+    if (process.isOwnSeed || process.seedAddresses.length === 0) return -Infinity
     const seeds = this.#truth.processes.filter((other) => process.hasSeed(other))
-    if (seeds.some(({ isRunning, startedAt }) => isRunning && startedAt <= process.startedAt)) return false
+    if (seeds.some(({ isRunning, startedAt }) => isRunning && startedAt <= process.startedAt)) return -Infinity
     // The wait starts again when a seed stops.
     const stopTimes = seeds.flatMap(({ lastStopAt, portClosedAt }) => [lastStopAt, portClosedAt])
-    const waitsFrom = Math.max(process.startedAt, ...stopTimes.filter(Number.isFinite))
-    return since < waitsFrom + silentSeedsMs + founderGraceMs
+    return Math.max(process.startedAt, ...stopTimes.filter(Number.isFinite)) + silentSeedsMs + founderGraceMs
+  }
+
+  #checkRejection(process: ProcessState, { code, isComplete }: FactOf<'unjoined'>): void {
+    if (code === 'ERR_TIMEOUT') this.#checkGivingUp(process)
+    else this.#check('rejected', !isComplete, () => `${process.label} is complete, although its seeds reject it`)
+  }
+
+  /** Checks that something explains why `joined()` rejected or, in 2.0.0, resolved while the peer was incomplete. */
+  #checkGivingUp(process: ProcessState): void {
+    const truth = this.#truth
+    const { label, startedAt } = process
+    const others = truth.processes.filter((other) => other !== process && other.portClosedAt >= startedAt)
+    if ([process, ...findIndirectSeeds(process, others)].some((each) => startedAt < this.#getSeedWaitEnd(each))) {
+      const ms = truth.now - startedAt
+      return this.#check('patience', ms >= seedTimeoutMs, () => `${label} has given up after ${ms} ms`)
+    }
+    // 2.0.0 gives up if its requests are queued for 5 s on a saturated link.
+    if (process.isOtherRelease && truth.wasOverloaded(process)) return this.#check.excuse('founding')
+    const hadNetworkFault =
+      truth.reach.faultsUntil >= startedAt || (process.usesDNSSeed && truth.reach.dnsOutage.until >= startedAt)
+    const hadTrouble =
+      hadNetworkFault || others.some(({ exitCount }) => exitCount > 0) || this.#mayAwaitRejectedPeer(process, others)
+    this.#check('founding', hadTrouble, () => `${label} has given up without a fault`)
   }
 
   #checkResult(process: ProcessState, { isComplete, isFounder }: FactOf<'joined'>): void {
     const truth = this.#truth
-    const { label, startedAt } = process
+    const { label, startedAt, isOtherRelease } = process
     const others = truth.processes.filter((other) => other !== process && other.portClosedAt >= startedAt)
     const rejectedAt = this.#rejectedAt.get(process) ?? -Infinity
     if (process.discoveredAt.size === 0 && rejectedAt >= Math.max(startedAt, truth.now - founderGraceMs)) {
       this.#check('rejected', !isComplete, () => `${label} is complete, although its seeds reject it`)
     }
-    if (!isComplete) {
-      const waiting = [process, ...findIndirectSeeds(process, others)]
-      if (waiting.some((each) => this.#mayHaveWaitedForSeeds(each, startedAt))) {
-        const ms = truth.now - startedAt
-        return this.#check('patience', ms >= seedTimeoutMs, () => `${label} has given up after ${ms} ms`)
-      }
-      const hadFault = !truth.reach.isFaultFreeSince(startedAt) || others.some(({ exitCount }) => exitCount > 0)
-      const hadTrouble = hadFault || this.#mayAwaitRejectedPeer(process, others)
-      return this.#check('founding', hadTrouble, () => `${label} has given up without a fault`)
+    if (!isOtherRelease) this.#check('joinedComplete', isComplete, () => `${label} has joined, and is incomplete`)
+    if (!isOtherRelease && process.usesDNSSeed && process.startedDuringDNSOutage) {
+      const { since, until } = truth.reach.dnsOutage
+      const isFailing = since <= startedAt && until === Infinity
+      this.#check('discovery', !(isFounder && isFailing), () => `${label} has founded a cluster during a DNS outage`)
     }
+    if (!isComplete) return this.#checkGivingUp(process)
     if (isFounder || process.discoveredAt.size === 0) this.#checkFounding(process, others)
     if (isFounder) return
     const donors = others.filter((other) => other.hasEverJoined || !other.isRunning)
@@ -232,7 +278,9 @@ export class JoinModel implements SubModel {
 
   onSettled(views: ReadonlyMap<ProcessState, PeerSnapshot>): void {
     for (const process of views.keys()) {
-      this.#check('joinTime', process.joinedAt !== Infinity, () => `joined() of ${process.label} has not resolved`)
+      const hasJoined = process.joinedAt !== Infinity
+      if (!hasJoined && !process.isOtherRelease) this.#checkJoinTime(process)
+      else this.#check('joinTime', hasJoined, () => `joined() of ${process.label} has not resolved`)
     }
   }
 }

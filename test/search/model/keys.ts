@@ -141,18 +141,35 @@ export class KeyModel implements SubModel {
   }
 
   /**
-   * Checks that a newly joined peer isn't missing keys that were being overwritten. If a key existed at the last
-   * `settle` step and has only been overwritten since, the peer must have either an old or a new value for it.
+   * Checks that a newly joined peer isn't missing keys that were being overwritten. If a key existed when the peer
+   * started and has only been overwritten since, the peer must have either an old or a new value for it. A donor other
+   * than the owner can lag, so it is only known to have the keys from the last `settle` step.
    */
   #checkHotKeys(observer: ProcessState, view: PeerSnapshot, owner: ProcessState): void {
     const truth = this.#truth
     const ids = view.keys.get(owner.name)
+    const isDonor = truth.isFaultFree && observer.seedAddresses.length === 1 && observer.seeds.includes(owner)
+    const existedAt = isDonor ? Math.max(observer.startedAt, truth.settledAt) : truth.settledAt
+    const isExcused = this.#mayHaveOldGap(observer)
     for (const { key, at, presentSince, maxBytes } of this.#keysOf(owner).values()) {
-      if (at < truth.settledAt || presentSince >= truth.settledAt) continue
+      if (at < truth.settledAt || presentSince >= existedAt) continue
       const lacks = (): string => `${observer.label} lacks ${key} of ${owner.label}`
-      if (observer.maySkipEntry(owner, key, maxBytes)) this.#check.excuse('joinedHotKeys')
+      if (isExcused || observer.maySkipEntry(owner, key, maxBytes)) this.#check.excuse('joinedHotKeys')
       else this.#check('joinedHotKeys', ids?.has(key) === true, lacks)
     }
+  }
+
+  /**
+   * Whether an overloaded join may have finished without the overwritten keys by design, because the peer runs 2.0.0 or
+   * may have copied from one that does.
+   */
+  #mayHaveOldGap(observer: ProcessState): boolean {
+    const truth = this.#truth
+    const hadOldSource = truth.processes.some(
+      ({ isOtherRelease, name, portClosedAt }) =>
+        isOtherRelease && portClosedAt >= observer.startedAt && observer.discoveredAt.has(name),
+    )
+    return (observer.isOtherRelease || hadOldSource) && truth.wasOverloaded(observer)
   }
 
   onSettled(views: ReadonlyMap<ProcessState, PeerSnapshot>): void {

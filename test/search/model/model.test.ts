@@ -56,6 +56,7 @@ const steps: Step[] = [
   ...on(0, set('keys', 'polled')),
   { op: 'catchUp' },
   { op: 'wait', ms: 16_000 },
+  { op: 'keepUp', limitMs: 0 },
   settle,
 ]
 
@@ -195,6 +196,18 @@ const planted: Record<Rule, Plant[]> = {
       ({ by }) => by === 5,
     ),
   ],
+  joinedComplete: [edit('joined', (fact) => [{ ...fact, isComplete: false }])],
+  joinDenied: [edit('listening', beside({ is: 'unjoined', code: 'ERR_DENIED' }))],
+  joinTimeout: [edit('listening', beside({ is: 'unjoined', code: 'ERR_TIMEOUT' }))],
+  discovery: [
+    (facts) =>
+      edit('started', (fact) => [
+        { at: fact.at, by: 0, is: 'disturbed', how: 'dnsOutage', names: [] },
+        { ...fact, looksUp: true },
+      ])(facts).filter(({ is }) => is !== 'healed'),
+  ],
+  overloadedJoin: [(facts) => facts.filter(({ by, is }) => by !== 5 || is !== 'joined')],
+  keysRefresh: [views('polled', 2, noKeysOf(0))],
   founding: [1, 5].map((number) =>
     edit(
       'joined',

@@ -6,10 +6,12 @@ import { CounterModel } from './counters.js'
 import { EventModel } from './events.js'
 import { LimitsAndErrorsModel } from './health.js'
 import { JoinModel } from './joining.js'
+import { JoinRejectionModel } from './join-rejections.js'
 import { KeyModel } from './keys.js'
 import { SustainedFaultModel } from './sustained-faults.js'
 import { MembershipModel } from './membership.js'
 import { MissedEventModel } from './missed-events.js'
+import { OverloadModel } from './overload.js'
 import { PresenceModel } from './presence.js'
 import { RegisterModel } from './registers.js'
 import type { RuleChecker, Finding, Rule } from './rules.js'
@@ -29,6 +31,7 @@ export class SearchModel {
   readonly #truth: RunGroundTruth
   readonly #calls: CallModel
   readonly #catchUp: CatchUpModel
+  readonly #overload: OverloadModel
   readonly #subModels: readonly SubModel[]
   readonly #skippedRules: readonly Rule[]
   #views = new Map<ProcessState, PeerSnapshot>()
@@ -38,22 +41,24 @@ export class SearchModel {
     const truth = (this.#truth = new RunGroundTruth(world, hasExactTiming))
     this.#calls = new CallModel(truth, this.#check)
     this.#catchUp = new CatchUpModel(truth, this.#check)
+    this.#overload = new OverloadModel(truth, this.#check)
     this.#subModels = [
-      ...[MembershipModel, JoinModel, LimitsAndErrorsModel, KeyModel, EventModel].map(
+      ...[MembershipModel, JoinModel, JoinRejectionModel, LimitsAndErrorsModel, KeyModel, EventModel].map(
         (Kind) => new Kind(truth, this.#check),
       ),
       new MissedEventModel(this.#check),
       ...[PresenceModel, CounterModel, SustainedFaultModel].map((Kind) => new Kind(truth, this.#check)),
       this.#calls,
       this.#catchUp,
+      this.#overload,
       new RegisterModel(truth, this.#check, 'maps'),
       new RegisterModel(truth, this.#check, 'beliefs'),
     ]
   }
 
-  /** Whether some peers are still catching up, in which case the `catchUp` step must poll again. */
+  /** Whether some peers are still catching up, in which case the `catchUp` or `keepUp` step must poll again. */
   get isCatchingUp(): boolean {
-    return this.#catchUp.isPending
+    return this.#catchUp.isPending || this.#overload.isPending
   }
 
   /** Processes the next fact (a reported action or observation). Facts must be passed in chronological order. */
@@ -64,6 +69,7 @@ export class SearchModel {
     if (fact.is === 'broke') this.#check(fact.how, false, () => fact.message)
     if (fact.is === 'disturbed') this.#calls.onNetworkFault()
     if (fact.is === 'compared') this.#catchUp.compare()
+    if (fact.is === 'sampled') this.#overload.compare(fact.limitMs)
     if (process !== undefined) {
       for (const part of this.#subModels) part.onFact(fact, process)
       if (fact.is === 'viewed') this.#views.set(process, fact.view)

@@ -11,6 +11,8 @@ export class ProcessState {
   readonly name: string
   readonly limits: Limits
   readonly listens: boolean
+  /** Whether the process runs 2.0.0, whose `joined()` can resolve while the peer is incomplete. */
+  readonly isOtherRelease: boolean
   /** `startedAt`, `joinedAt` and `endedAt` refer to the current incarnation. */
   startedAt = Infinity
   joinedAt = Infinity
@@ -27,6 +29,8 @@ export class ProcessState {
   exitCount = 0
   lastStopAt = -Infinity
   hasEverJoined = false
+  /** Whether the current incarnation was complete when `joined()` resolved. */
+  wasComplete = false
   /**
    * `wasStopConfirmed` is false if the latest `stop()` call rejected. `livePeersAtStop` lists the peers that this
    * process considered alive when it made that call.
@@ -48,6 +52,10 @@ export class ProcessState {
    */
   usesDNSSeed = false
   startedDuringDNSOutage = false
+  /** The total time for which this incarnation was stalled, which extends its timeouts. */
+  stalledMs = 0
+  /** The value of `RunGroundTruth.writtenBytes` when the process started. */
+  writtenBytesAtStart = 0
   /** The addresses that the seeds resolved to when the process started, excluding its own. */
   seedAddresses: readonly string[] = []
   /** Whether the seeds also resolved to the process's own address. */
@@ -60,11 +68,12 @@ export class ProcessState {
    */
   readonly omissions = { own: new Set<string>(), others: new Set<string>() }
 
-  constructor({ by, name, limits, listens }: FactOf<'launched'>) {
+  constructor({ by, name, limits, listens, isOtherRelease }: FactOf<'launched'>) {
     this.number = by
     this.name = name
     this.limits = limits
     this.listens = listens
+    this.isOtherRelease = isOtherRelease
   }
 
   get isRunning(): boolean {

@@ -33,8 +33,11 @@ export class Reachability {
    */
   lookupsFailUntil = -Infinity
   rejectsUntil = -Infinity
+  /** The start and end of the latest DNS outage, in which lookups get no response. */
+  dnsOutage = { since: -Infinity, until: -Infinity }
   readonly #slowness: number
   #faults: Fault[] = []
+  #earlierFaultsUntil = -Infinity
   readonly #bandwidths = new Map<string, Bandwidth>()
 
   constructor(slowness: number) {
@@ -54,6 +57,11 @@ export class Reachability {
   /** Whether there has been no fault anywhere since the given time. */
   isFaultFreeSince(since: number): boolean {
     return this.#faults.every(({ until }) => until < since)
+  }
+
+  /** When the effects of the latest fault end, even if it occurred before the last `settle` step. */
+  get faultsUntil(): number {
+    return Math.max(this.#earlierFaultsUntil, ...this.#faults.map(({ until }) => until))
   }
 
   /** Whether all faults had been removed by the given time, although peers might still have been reconnecting. */
@@ -80,7 +88,11 @@ export class Reachability {
   }
 
   onNetworkFault({ how, names, at }: FactOf<'disturbed'>): void {
-    if (how === 'lookups') return void (this.lookupsFailUntil = Infinity)
+    if (how === 'lookups' || how === 'dnsOutage') {
+      if (how === 'lookups') this.dnsOutage.until = Math.min(this.dnsOutage.until, at)
+      else if (this.dnsOutage.until !== Infinity) this.dnsOutage = { since: at, until: Infinity }
+      return void (this.lookupsFailUntil = Infinity)
+    }
     if (how === 'reject') this.rejectsUntil = Infinity
     const isLink = how === 'link' || how === 'clog'
     const blocks = (a: string, b: string): boolean =>
@@ -97,12 +109,14 @@ export class Reachability {
   /** Records that the network has no faults from `at` onward. */
   onHealed(at: number): void {
     this.#bandwidths.clear()
+    this.dnsOutage.until = Math.min(this.dnsOutage.until, at)
     for (const fault of this.#faults) if (fault.until === Infinity) fault.until = at + maxReconnectMs * this.#slowness
     this.lookupsFailUntil = Math.min(this.lookupsFailUntil, at)
     this.rejectsUntil = Math.min(this.rejectsUntil, at)
   }
 
   onSettled(): void {
+    this.#earlierFaultsUntil = this.faultsUntil
     this.#faults = []
   }
 }

@@ -4,7 +4,7 @@ import { writerIdRules } from '../id-ledger.js'
 /** The guarantees that the model checks, as documented in docs/guarantees.md and the pages that it links to. */
 export const rules = {
   crash: 'the library does not end the process, and emits no error of its own',
-  hang: 'stop() resolves, and drain follows a write that returned false',
+  hang: 'joined() and stop() resolve, and drain follows a write that returned false',
   errors: 'the error of a handler is emitted once',
   intact: 'a reader gets only what a writer wrote, and it stays as it is',
   rejection: 'peers of one cluster do not reject each other',
@@ -19,7 +19,13 @@ export const rules = {
   healthyWrites: "healthy peers get each other's writes and events while one fault lasts",
   dialRate: 'a peer pauses before it dials a failed address again',
   catchUp: 'on narrow links, copies are current soon after the links could have carried what was missing',
-  joinTime: 'joined() resolves soon if a seed answers',
+  joinTime: 'joined() resolves soon once nothing prevents it, even after a rejection',
+  joinedComplete: 'joined() resolves only when the peer is complete',
+  joinDenied: 'joined() rejects with ERR_DENIED if, and only if, the seeds reject the peer',
+  joinTimeout: 'joined() rejects with ERR_TIMEOUT after its timeout, or after 90 s without data',
+  discovery: 'a peer never founds a cluster while its discovery is failing',
+  overloadedJoin: 'a join finishes while a writer outpaces the link',
+  keysRefresh: 'every key is refreshed while a writer outpaces the link',
   founding: 'a peer founds a cluster only if it finds none, soon if it has no seeds, and says so',
   patience: 'a failed dial or look-up is not taken for an empty cluster before five seconds',
   rejected: 'a peer that its seeds reject is not complete',

@@ -56,6 +56,8 @@ export class RunGroundTruth {
    */
   hadNoSyncedProcess = false
   hasClockSkew = false
+  /** The total size of all values and events so far. */
+  writtenBytes = 0
   /** The earliest time since the last `settle` step at which a peer might have been partitioned, stalled or stopped. */
   #firstDisconnectAt = Infinity
   readonly #delays: { until: number; readonly ms: number }[] = []
@@ -99,6 +101,16 @@ export class RunGroundTruth {
     return this.#delays.reduce((sum, { until, ms }) => sum + (until >= at ? ms : 0), usualMs)
   }
 
+  /** Whether the writes since `process` started have used more than half of its downlink, or of any peer's uplink. */
+  wasOverloaded(process: ProcessState): boolean {
+    const running = this.running()
+    const uplinks = running.map(
+      (each) => (this.reach.bandwidthOf(each).sendBytesPerSecond ?? Infinity) / (running.length - 1),
+    )
+    const bytesPerSecond = Math.min(this.reach.bandwidthOf(process).receiveBytesPerSecond ?? Infinity, ...uplinks)
+    return this.writtenBytes - process.writtenBytesAtStart > (bytesPerSecond * (this.now - process.startedAt)) / 2_000
+  }
+
   startedBeforeRound(process: ProcessState): boolean {
     return process.startedAt < this.settledAt
   }
@@ -114,9 +126,13 @@ export class RunGroundTruth {
       case 'joined':
         process.joinedAt = fact.at
         process.hasEverJoined = true
+        process.wasComplete = fact.isComplete
         return
       case 'peer:new':
         return void process.discoveredAt.set(fact.peer, fact.at)
+      case 'set':
+      case 'said':
+        return void (this.writtenBytes += fact.bytes)
       case 'seeded':
         return void (this.lastAddPeerAt = fact.at)
       case 'peer:rejected': {
@@ -135,12 +151,14 @@ export class RunGroundTruth {
         process.portClosedAt = fact.at
         return this.#onEnded(process, fact.silently ? 'vanish' : 'kill')
       case 'stalled':
+        process.stalledMs += fact.ms
         this.#delays.push({ until: fact.at + fact.ms, ms: fact.ms })
         if (fact.ms <= maxHarmlessStallMs) return
         this.reach.onStalled(process, fact.at + fact.ms)
         return this.#onFault()
       case 'disturbed':
-        if (fact.how !== 'lookups') this.#delays.push({ until: Infinity, ms: maxFaultDelayMs })
+        if (fact.how !== 'lookups' && fact.how !== 'dnsOutage')
+          this.#delays.push({ until: Infinity, ms: maxFaultDelayMs })
         this.reach.onNetworkFault(fact)
         return this.#onFault()
       case 'throttled':
@@ -168,10 +186,13 @@ export class RunGroundTruth {
     process.isOwnSeed = seeds.includes(process.name)
     process.usesDNSSeed = looksUp
     process.startedDuringDNSOutage = this.reach.lookupsFailUntil === Infinity
+    process.writtenBytesAtStart = this.writtenBytes
     process.wasHostDown = wasSilent
     process.wasStopConfirmed = true
     process.discoveredAt.clear()
     process.joinedAt = process.endedAt = process.portClosedAt = Infinity
+    process.wasComplete = false
+    process.stalledMs = 0
     process.end = undefined
     this.isMembershipStable = false
     // If no seed peer is running, the initial sync might be incomplete, so treat that as a fault.
