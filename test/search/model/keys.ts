@@ -3,6 +3,9 @@ import { isLiveEverywhere, hasExpiredEverywhere, type Expiring } from './lifetim
 import type { RuleChecker, Rule } from './rules.js'
 import { getOrCreate, findValueWriter, type SubModel, type ProcessState, type RunGroundTruth } from './truth.js'
 
+/** How long a joining peer waits for rewritten keys from a 2.0.0 peer. */
+const oldSourceTimeoutMs = 10_000
+
 interface Write extends Expiring {
   readonly id: number
   readonly key: string
@@ -161,7 +164,7 @@ export class KeyModel implements SubModel {
 
   /**
    * Whether an overloaded join may have finished without the overwritten keys by design, because the peer runs 2.0.0 or
-   * may have copied from one that does.
+   * has reached its time limit for copying from one that does.
    */
   #mayHaveOldGap(observer: ProcessState): boolean {
     const truth = this.#truth
@@ -169,7 +172,8 @@ export class KeyModel implements SubModel {
       ({ isOtherRelease, name, portClosedAt }) =>
         isOtherRelease && portClosedAt >= observer.startedAt && observer.discoveredAt.has(name),
     )
-    return (observer.isOtherRelease || hadOldSource) && truth.wasOverloaded(observer)
+    const hasWaited = truth.now - observer.startedAt >= oldSourceTimeoutMs
+    return (observer.isOtherRelease || (hadOldSource && hasWaited)) && truth.wasOverloaded(observer)
   }
 
   onSettled(views: ReadonlyMap<ProcessState, PeerSnapshot>): void {
