@@ -197,7 +197,11 @@ export class SearchProgram {
     this.#stopCount++
     this.#commandsByHandler.clear()
     this.#env.report({ is: 'stopping', view: this.#readView() })
-    if (drains) await this.#calls?.stop()
+    if (drains) {
+      await this.#calls?.stop().catch((thrown: unknown) => {
+        if (!isLostPush(thrown as Error)) throw thrown
+      })
+    }
     const error = await this.#peer
       .stop({ timeoutMS: stopTimeoutMs * timingPresets[this.#setup.world.pace].slowness })
       .catch((thrown: unknown) => {
@@ -206,9 +210,7 @@ export class SearchProgram {
       })
     // The model checks that a fault justifies either report.
     if (await takeLostWritesWarning(this.#peer.name)) this.#env.report({ is: 'unshared' })
-    // Slow handlers can hold up a push for longer than a shutdown waits. The `pushRuns` rule covers that.
-    else if (error !== undefined && !/^shutdown lost [^;,]*accepted push/.test(error.message))
-      this.#env.report({ is: 'unconfirmed', message: String(error) })
+    else if (error !== undefined && !isLostPush(error)) this.#env.report({ is: 'unconfirmed', message: String(error) })
     this.#env.report({ is: 'stopped', view: this.#readView() })
   }
 
@@ -426,6 +428,11 @@ type RepeatableCommand = Partial<
 
 function readId(value: unknown): number | undefined {
   return value === undefined ? undefined : getValueId(value)
+}
+
+/** Slow handlers can hold up a push for longer than a shutdown waits. The `pushRuns` rule covers that. */
+function isLostPush({ message }: Error): boolean {
+  return /^shutdown lost [^;,]*accepted push/.test(message)
 }
 
 function codeOf(error: unknown): string {
