@@ -41,7 +41,7 @@ t.test("the original's sample configuration starts without a key, and stays off 
   t.match(warnings, [/receives no messages from other machines/])
 })
 
-t.test('a server on loopback connects to other machines that announce themselves only if insecure', async (t) => {
+t.test('a server on loopback ignores other machines that announce themselves, even if insecure', async (t) => {
   const addPeer = sinon.stub(Telepathine.prototype, 'addPeer')
   const addMembership = sinon.stub(Socket.prototype, 'addMembership')
   const ownAddresses = sinon.stub(localAddresses, 'all').returns(['192.0.2.2'])
@@ -53,6 +53,6 @@ t.test('a server on loopback connects to other machines that announce themselves
       const beacon = new BeaconCodec(undefined).encode({ cluster: `beacons ${insecure}`, port: 9, session: address })
       addMembership.lastCall.thisValue.emit('message', beacon, { address })
     }
-    t.strictSame(addPeer.args.flat(), [...(insecure ? ['192.0.2.1:9'] : []), '192.0.2.2:9', '127.0.0.1:9'])
+    t.strictSame(addPeer.args.flat(), ['192.0.2.2:9', '127.0.0.1:9'])
   }
 })

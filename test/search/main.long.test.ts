@@ -43,7 +43,7 @@ t.test(`a counter's writer ID is handed to a peer on ${previousRelease.version},
   t.match(output, /^writerIds: continued 2, created 1, received 5$/m)
 })
 
-t.test(`a peer waits for its donor's hot keys, although a joining ${previousRelease.version} peer relays`, async (t) => {
+t.test(`a peer waits for hot keys, although a joining ${previousRelease.version} peer relays the log`, async (t) => {
   const plan = 'test/search/fixtures/old-joiner-hides-a-gap.json'
   const { code, output } = await search(t, '--plan', plan, '--beside', await releasedPackage())
   t.equal(code, 0, output)

@@ -23,7 +23,8 @@ export function addJoinOptions(command: Command): Command {
     .option('--seed <host:port>', 'peer to join, retried until it responds (repeatable)', collectRepeatedOption)
     .option(
       '--address <host>',
-      'address to advertise to other peers, or "auto" to detect it (default: auto with a key and a remote seed, otherwise 127.0.0.1)',
+      'address to advertise to other peers, or "auto" to detect it ' +
+        '(default: auto with a key and a remote seed, otherwise 127.0.0.1)',
     )
     .option('--port <number>', 'TCP and UDP port; 0 picks a free port', integerInRange(0, 65_535), 0)
     .option('--cluster <name>', 'cluster name; peers only connect if their cluster names match')

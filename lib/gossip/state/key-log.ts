@@ -399,9 +399,9 @@ export class KeyLog implements LogPosition, KeyedEntriesOwner, TimerOwner {
   }
 
   /**
-   * Returns the version that a delta after `from` reports as the end of the log. A replica that is behind lacks the keys
-   * that were rewritten up to `highestReportedVersion`, and so does anyone who copies it. If it reported only its own
-   * version, the receiver could reach the end of another, older replica, and conclude that it has every key.
+   * Returns the version that a delta after `from` reports as the end of the log. A replica that is behind lacks the
+   * keys that were rewritten up to `highestReportedVersion`, and so does anyone who copies it. If it reported only its
+   * own version, the receiver could reach the end of another, older replica, and conclude that it has every key.
    */
   getVersionToReport(from: number, receiver: OmissionAwareReceiver | undefined): number {
     const version = this.getLastSendableVersion(from, receiver)
