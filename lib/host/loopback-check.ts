@@ -26,7 +26,10 @@ export class LoopbackCheck {
     const remote = seeds.find((seed) => !hasLoopbackHost(seed) && this.#isRemote(seed))
     if (remote === undefined) return
     const cause = `the seed ${remote} is on another machine, which cannot reach this peer at ${parseAddress(name).host}`
-    throw new TelepathineError('ERR_ADDRESS', `${cause}: set address to this machine's address, or to 'auto'`)
+    throw new TelepathineError(
+      'ERR_ADDRESS',
+      `${cause}: set address to this machine's address or to 'auto', and set a network key`,
+    )
   }
 
   /** Like {@link LoopbackCheck.check}, but also resolves hostnames, which a seed function can return. */

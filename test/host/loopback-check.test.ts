@@ -6,7 +6,7 @@ import { MemoryTransport, World } from '../fixtures/world.js'
 
 const rejection = {
   code: 'ERR_ADDRESS',
-  message: /^the seed 10\.0\.0\.1:9000 is on another machine, .* at 127\.0\.0\.1: set address to .* or to 'auto'$/,
+  message: /^the seed 10\.0\.0\.1:9000 is on another machine, .* at 127\.0\.0\.1: set address to .* or to 'auto', and/,
 }
 
 /** Creates a peer on the machine 10.0.0.2, whose messages stay in memory. `dns` maps hostnames to addresses. */
