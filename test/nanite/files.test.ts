@@ -251,3 +251,15 @@ t.test('a broadcast rejects if the peer cannot join, instead of reporting that n
   await rejected
   await world.stop()
 })
+
+t.test('a broadcast from a peer that is still starting waits for the subscribers', async (t) => {
+  const world = new World()
+  const subscriber = new Agent(await world.settle(world.peer(9000).start().joined()))
+  subscriber.subscribe_to_files('global', false, () => {})
+  const agent = new Agent(world.peer(0, [':9000']).start())
+  let delivered: readonly string[] | undefined
+  const broadcast = agent.broadcast_file(import.meta.filename).then((result) => (delivered = result.delivered))
+  await until(async () => (await world.run(50), delivered !== undefined))
+  t.strictSame(await broadcast, ['127.0.0.1:9000'])
+  await world.stop()
+})
