@@ -4,7 +4,7 @@ import { pathToFileURL } from 'node:url'
 import t, { type Test } from 'tap'
 import * as present from '../../lib/index.js'
 import { fileTimeoutMs } from '../fixtures/limits.js'
-import { releasedPackage, releases } from '../fixtures/release.js'
+import { commitOf, releasedPackage } from '../fixtures/release.js'
 import { until } from '../fixtures/until.js'
 
 t.setTimeout(fileTimeoutMs)
@@ -12,7 +12,7 @@ t.setTimeout(fileTimeoutMs)
 const load = async (commit?: string): Promise<typeof present> =>
   import(pathToFileURL(join(await releasedPackage(commit), 'dist/lib/index.js')).href)
 const previous = await load()
-const loadVersion = (wanted: string) => load(releases.find(({ version }) => version === wanted)!.commit)
+const loadVersion = (version: string) => load(commitOf(version))
 const tooOld = await loadVersion('1.9.0')
 const oldest = await loadVersion('1.0.0')
 

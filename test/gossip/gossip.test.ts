@@ -849,7 +849,12 @@ long('invalid messages are rejected', async (t) => {
     cluster.run(1_000)
     one.set('a', '1')
     cluster.until(() => others.every((other) => other.get(one, 'a') === '1'), 5_000)
-    for (const other of others) t.same(other.reported('rejected'), [])
+    // A mutated announcement is still a valid message, but can make its owner look too old.
+    const rejections = others.flatMap((other) => other.reported('rejected'))
+    t.same(
+      rejections.filter(({ code, from }) => code !== 'cluster:release' || from === one.name),
+      [],
+    )
   })
 })
 

@@ -1,8 +1,6 @@
 import t from 'tap'
 import { Disk } from '../../simulation/world/disk.js'
 import { seededRandom } from '../../lib/common/pure/random.js'
-import { loadRelease, present } from '../../simulation/release.js'
-import { releasedPackage } from '../fixtures/release.js'
 import { AgingCluster } from '../maps/fixtures/aging.js'
 import { day } from '../maps/fixtures/persistent.js'
 
@@ -45,24 +43,19 @@ t.test('known issue: Outdated directory goes unnoticed', async (t) => {
   await cutOff.start(1)
   t.strictSame([cutOff.keys(0), cutOff.errors], ['revoked,valid', []], 'its peer kept running while it was cut off')
 
-  const previous = await loadRelease(await releasedPackage())
-  /** The release of the peer that keeps running, and of the one that returns. */
-  const cases = {
-    'the clock resumes where it stopped': [present, present],
-    'the peer that loads it runs the previous release': [present, previous],
-    'the cluster runs the previous release, and was restarted': [previous, present],
-  } as const
-  for (const [name, releases] of Object.entries(cases)) {
-    for (const isEmptied of [false, true]) {
-      const cluster = await AgingCluster.create(2, { releaseOf: (index) => releases[index]! })
-      await cluster.revokeWithout(1)
-      await cluster.pass(31)
-      await cluster.start(0)
-      if (name.includes('clock')) cluster.machines[1]!.clockSkewMs = -31 * day
-      if (isEmptied) cluster.machines[1]!.sharedDisk = new Disk(seededRandom(1))
-      await cluster.start(1)
-      const expected = isEmptied ? 'valid' : 'revoked,valid'
-      t.strictSame([cluster.keys(0), cluster.errors], [expected, []], `${name}, emptied: ${isEmptied}`)
-    }
+  for (const isEmptied of [false, true]) {
+    const cluster = await AgingCluster.create(2)
+    await cluster.revokeWithout(1)
+    await cluster.pass(31)
+    await cluster.start(0)
+    cluster.machines[1]!.clockSkewMs = -31 * day
+    if (isEmptied) cluster.machines[1]!.sharedDisk = new Disk(seededRandom(1))
+    await cluster.start(1)
+    const expected = isEmptied ? 'valid' : 'revoked,valid'
+    t.strictSame(
+      [cluster.keys(0), cluster.errors],
+      [expected, []],
+      `the clock resumes where it stopped, emptied: ${isEmptied}`,
+    )
   }
 })

@@ -68,7 +68,7 @@ t.test(
   },
 )
 
-t.test('exchanges packets with a 1.9.0 server, and delivers the last ones on close()', async (t) => {
+t.test('exchanges packets with a 2.0.0 server, and delivers the last ones on close()', async (t) => {
   const [own] = (await cluster(t, 1)) as [Member]
   const folder = await releasedPackage()
   const { Telepathine } = (await import(join(folder, 'dist/lib/index.js'))) as typeof library
@@ -88,7 +88,7 @@ t.test('exchanges packets with a 1.9.0 server, and delivers the last ones on clo
   t.equal(atOld.length, 100)
 })
 
-t.test("current and 1.9.0 servers respond to each other's requests", async (t) => {
+t.test("current and 2.0.0 servers respond to each other's requests", async (t) => {
   const [own] = (await cluster(t, 1)) as [Member]
   const folder = await releasedPackage()
   const { Telepathine } = (await import(join(folder, 'dist/lib/index.js'))) as typeof library

@@ -81,7 +81,7 @@ t.test('if a host calls process.exit(), the next host to start removes its files
   t.strictSame(held(), [false, false])
 })
 
-t.test('an idle host keeps its files when a host of this release or of 1.9.0 starts days later', async (t) => {
+t.test('an idle host keeps its files when a host of this release or of 2.0.0 starts days later', async (t) => {
   const { signed, archive } = await signedApp(t, { 'w.js': '// 1' }, 'zoo', 1, keys.privateKey)
   const folder = await tempFolder(t)
   const clock = useFakeTimers({ now: Date.now(), toFake: ['Date', 'setTimeout', 'clearTimeout'] })
@@ -102,7 +102,7 @@ t.test('an idle host keeps its files when a host of this release or of 1.9.0 sta
   await store.close()
 })
 
-t.test("a 1.9.0 host and a current host can share a store, even if one starts during the other's deploy", async (t) => {
+t.test("a 2.0.0 host and a current host can share a store, even if one starts during the other's deploy", async (t) => {
   const { signed, archive } = await signedApp(t, { 'w.js': '// 1' }, 'zoo', 1, keys.privateKey)
   const check = async (Storing: typeof VersionStore, Starting: typeof VersionStore): Promise<void> => {
     const folder = await tempFolder(t)

@@ -11,7 +11,7 @@ import { NCAgent, NCServer } from '../../../lib/netcluster/index.js'
 import { openQueue } from '../../../lib/work/index.js'
 import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { isWindows } from '../../fixtures/platform.js'
-import { releasedPackage } from '../../fixtures/release.js'
+import { commitOf, releasedPackage } from '../../fixtures/release.js'
 import { projectRoot, Script } from '../../fixtures/script.js'
 import { captureWarnings } from '../../fixtures/warnings.js'
 import { socketFolder } from '../../netcluster/fixtures/channels.js'
@@ -102,7 +102,7 @@ function startCLI(t: Test, args: readonly string[]): Script {
 
 for (const name of ['"/x"', "'x'", ' x', 'x ', '~', '~/x', 'file:x', 'x\r', 'x\n', 'x\ty', 'x\r/y', '/"x"', '/x\r']) {
   t.test(`data that 1.9.0 stored under ${JSON.stringify(name)} opens in literal form`, posixOnly, async (t) => {
-    const release = await releasedPackage()
+    const release = await releasedPackage(commitOf('1.9.0'))
     const load = (path: string): Promise<unknown> => import(pathToFileURL(join(release, 'dist/lib', path)).href)
     const old = {
       ...((await load('index.js')) as { Telepathine: typeof Telepathine }),
@@ -143,7 +143,7 @@ for (const name of ['"/x"', "'x'", ' x', 'x ', '~', '~/x', 'file:x', 'x\r', 'x\n
 }
 
 t.test('a snapshot that 1.9.0 stored under a quoted name opens in literal form', posixOnly, async (t) => {
-  const url = pathToFileURL(join(await releasedPackage(), 'dist/lib/index.js')).href
+  const url = pathToFileURL(join(await releasedPackage(commitOf('1.9.0')), 'dist/lib/index.js')).href
   const old = (await import(url)) as { Telepathine: typeof Telepathine }
   await enterNewDirectory(t)
   await using seed = await new Telepathine(0).start().joined()

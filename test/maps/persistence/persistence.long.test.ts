@@ -223,7 +223,7 @@ t.test('processes that keep restarting in one directory lose no confirmed write'
 
 for (const size of [3, 4]) {
   t.test(
-    `three processes keep their data after SIGKILL${size === 4 ? ', with a diskless 1.9.0 peer' : ''}`,
+    `three processes keep their data after SIGKILL${size === 4 ? ', with a diskless 2.0.0 peer' : ''}`,
     async (t) => {
       const disks = new Disks(t)
       const released = await releasedPackage()

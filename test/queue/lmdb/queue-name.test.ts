@@ -5,7 +5,7 @@ import { anyQueueName } from '../../../lib/queue/file-url.js'
 import { openPersistentQueue } from '../../../lib/queue/queue.js'
 import { openQueue } from '../../../lib/work/index.js'
 import { long } from '../../fixtures/long.js'
-import { releasedPackage } from '../../fixtures/release.js'
+import { commitOf, releasedPackage } from '../../fixtures/release.js'
 import { Script } from '../../fixtures/script.js'
 
 for (const [first, second, stored] of [
@@ -47,9 +47,9 @@ t.test('opening a directory to copy it neither checks its name nor gives it one'
   await t.resolves(openToCopy())
 })
 
-long('a directory from the previous release gets a name, and that release can still use it', async (t) => {
+long('a directory from 1.9.0 gets a name, and that release can still use it', async (t) => {
   const url = `file:${t.testdir()}`
-  const entry = join(await releasedPackage(), 'dist/lib/work/index.js')
+  const entry = join(await releasedPackage(commitOf('1.9.0')), 'dist/lib/work/index.js')
   const countWithRelease = () => new Script(t, 'test/queue/fixtures/count-once.ts', [entry, url]).ended
   t.equal(await countWithRelease(), 0)
   await using queue = await openQueue(url, { name: 'app' })

@@ -11,7 +11,7 @@ import { until } from '../../fixtures/until.js'
 import { captureWarnings } from '../../fixtures/warnings.js'
 import { cluster, heard, know, type Member } from '../fixtures/cluster.js'
 
-t.test('sessions are recovered between current servers, and to and from a 1.9.0 server', async (t) => {
+t.test('sessions are recovered between current servers, and to and from a 2.0.0 server', async (t) => {
   const connectionStateRecovery = { maxDisconnectionDuration: 60_000 }
   const [a, b] = (await cluster(t, 2, { server: { connectionStateRecovery } })) as [Member, Member]
   const folder = await releasedPackage()
