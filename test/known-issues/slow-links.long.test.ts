@@ -111,6 +111,32 @@ t.test('known issue: Slow join after large writes', async (t) => {
   t.ok(Math.max(...after) < 2_000, `workaround: it is fast if the peer writes afterward (${after.join(', ')} ms)`)
 })
 
+t.test('known issue: Slow join beside busy map writers', async (t) => {
+  /** Six peers rewrite 600 kB of a map, while a seventh joins over a link that carries 100 kB/s. */
+  const timeJoin = async (bytesPerSecond: number) => {
+    const sim = await formed(t, { peers: 6 })
+    for (const writer of sim.peers) {
+      let count = 0
+      const write = () => writer.map('m').set(`${writer.name} ${count++ % 50}`, [count, text(2_000)])
+      range(50).forEach(write)
+      writer.every((6 * 2_000_000) / bytesPerSecond, write)
+    }
+    await sim.run(2_000)
+    const peer = sim.add()
+    sim.network.throttle(6, { receiveBytesPerSecond: 100_000 })
+    let size: number | undefined
+    void peer.joined().then(() => (size = peer.map('m').size))
+    const ms = await runUntil(sim, () => size !== undefined, 400_000)
+    t.equal(size, 300)
+    return ms
+  }
+  const busyMs = await timeJoin(120_000)
+  t.ok(busyMs > 90_000, `joined() takes ${busyMs} ms, although one copy takes 6 s`)
+
+  const quietMs = await timeJoin(30_000)
+  t.ok(quietMs < 30_000, `workaround: with fewer writes, it takes ${quietMs} ms`)
+})
+
 t.test('known issue: Forgotten data is resent', async (t) => {
   /** Returns the bytes that a peer receives in an idle minute, starting three minutes after 100 peers have left. */
   const idleBytes = async (forgetAfterMS: number, seedForgetAfterMS: number): Promise<number> => {
