@@ -20,7 +20,7 @@ t.test(`${restarts} rolling restarts lose no request, push or job`, skipIfMissin
   const ports = [await freePorts(1), await freePorts(1)]
   const all: Script[] = []
   const start = async (i: number): Promise<Script> => {
-    const args = [`file:${join(folder, 'queue')}`, String(ports[i]), `:${ports[1 - i]}`]
+    const args = [`file:${join(folder, 'queue')}`, String(ports[i]), ...ports.map((port) => `:${port}`)]
     const script = new Script(t, program, args, {}, [], [])
     all.push(script)
     // Wait for a job too, so that the process is busy when its turn comes.

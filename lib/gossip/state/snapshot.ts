@@ -8,6 +8,9 @@ import type { Expiry, Timer } from './expiry.js'
 import type { LogPosition } from './resync.js'
 import { detachValue } from './value-heap.js'
 
+/** Other transfers would skip the hot keys, so they are held back for this long after each batch of a snapshot. */
+export const snapshotBatchTimeoutMs = 5_000
+
 interface SnapshotSource extends LogPosition {
   readonly eventSequence: number
   /** Whether the log has every key that its owner had at `maxVersion`. */
