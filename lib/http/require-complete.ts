@@ -1,4 +1,4 @@
-import { explainNotReady, isComplete } from '../peer/health/readiness.js'
+import { explainNotReady } from '../peer/health/readiness.js'
 import type { PeerPort } from '../peer/port.js'
 import { HTTPError } from './errors.js'
 import type { Route } from './routes.js'
@@ -19,7 +19,7 @@ export function requireComplete(port: PeerPort, route: Route): Route {
     summary: `${route.summary} Returns 503 with Retry-After until this peer has its cluster's state.`,
     handler: async (exchange) => {
       if (!port.hasJoined) await port.peer.joined({ timeout: maxJoinWaitMs }).catch(() => undefined)
-      const notReady = isComplete(port.state) ? undefined : explainNotReady(port.state)
+      const notReady = port.isComplete ? undefined : explainNotReady(port.state)
       if (notReady !== undefined) throw new HTTPError(503, notReady.code, notReady.reason, { 'retry-after': '1' })
       return route.handler(exchange)
     },

@@ -1,4 +1,4 @@
-/** Decides whether a peer is complete, and explains why it isn't, for `joined()` and the HTTP API. */
+/** Explains why a peer isn't ready, for `joined()` and the HTTP API. */
 import type { ErrorCode } from '../../common/errors.js'
 import type { ClusterState } from '../state.js'
 
@@ -11,15 +11,9 @@ export interface NotReady {
   readonly publicReason?: string
 }
 
-/** Whether a peer has its cluster's state. A lone founder that its seeds reject has probably missed its cluster. */
-export function isComplete({ view, seedRejections }: ClusterState): boolean {
-  return view.isComplete && !(view.isFounder && seedRejections.notReadyReason !== undefined)
-}
-
 /** Returns the code with which `joined()` rejects, or undefined if the peer is complete or is worth waiting for. */
-export function findJoinFailure(state: ClusterState): ErrorCode | undefined {
-  const { view } = state
-  if (view.isComplete) return isComplete(state) ? undefined : 'ERR_DENIED'
+export function findJoinFailure({ view }: ClusterState): ErrorCode | undefined {
+  if (view.isComplete) return undefined
   if (view.joinFailure === 'rejected' || view.hasTooOldMember) return 'ERR_DENIED'
   return view.joinFailure === 'timeout' ? 'ERR_TIMEOUT' : undefined
 }

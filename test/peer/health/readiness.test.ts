@@ -34,7 +34,7 @@ t.test('joined() rejects after 90 s without data, and a later call gets the data
   t.equal(first.state, 'ERR_TIMEOUT')
   t.match(
     first.message,
-    /no data for 90 s: .* check the seeds .* Seeds: 127.0.0.1:9000 \(nothing is listening there\)$/,
+    /no progress for 90 s: .* check the seeds .* Seeds: 127.0.0.1:9000 \(nothing is listening there\)$/,
   )
   const second = watch(peer)
   await world.run(500)
@@ -166,14 +166,11 @@ t.test('joined() resolves if one seed rejects the peer and another accepts it', 
   await world.stop()
 })
 
-t.test('joined() rejects again while a lone founder is rejected by its seeds', async (t) => {
+t.test('joined() stays resolved on a founder that a misconfigured seed rejects later', async (t) => {
   const world = new World()
-  const founder = await world.settle(startIn(world, 'typo', 9001, [':9000', ':9001']).joined())
-  const seed = startIn(world, 'production', 9000, [])
+  const founder = await world.settle(startIn(world, 'production', 9001, [':9000', ':9001']).joined())
+  startIn(world, 'typo', 9000, [])
   await world.until(() => !founder.isComplete)
-  await t.rejects(world.settle(founder.joined()), { code: 'ERR_DENIED', message: /127.0.0.1:9000 rejects/ })
-  await world.settle(seed.stop())
-  await world.until(() => founder.isComplete, 31_000)
   t.equal(await world.settle(founder.joined()), founder)
   await world.stop()
 })
