@@ -43,11 +43,13 @@ t.test(`a counter's writer ID is handed to a peer on ${previousRelease.version},
   t.match(output, /^writerIds: continued 2, created 1, received 5$/m)
 })
 
-t.test(`a peer waits for hot keys, although a joining ${previousRelease.version} peer relays the log`, async (t) => {
-  const plan = 'test/search/fixtures/old-joiner-hides-a-gap.json'
-  const { code, output } = await search(t, '--plan', plan, '--beside', await releasedPackage())
-  t.equal(code, 0, output)
-})
+for (const plan of ['old-joiner-hides-a-gap', 'old-relay-overtakes-the-list']) {
+  t.test(`a peer waits for hot keys that a joining ${previousRelease.version} peer skips: ${plan}`, async (t) => {
+    const file = `test/search/fixtures/${plan}.json`
+    const { code, output } = await search(t, '--plan', file, '--beside', await releasedPackage())
+    t.equal(code, 0, output)
+  })
+}
 
 t.test(`the search of counter deletions finds no violations with ${previousRelease.version}`, async (t) => {
   const { code, output } = await search(t, '--counters', '--count', '20', '--beside', await releasedPackage())
