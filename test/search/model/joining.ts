@@ -95,11 +95,12 @@ export class JoinModel implements SubModel {
     const truth = this.#truth
     if (!truth.hasExactTiming) return this.#check.excuse('joinTime')
     const { label, startedAt, isOtherRelease } = process
-    // In 2.0.0, `joined()` resolves in time even if the peer can't join.
-    const since = isOtherRelease ? startedAt : this.#getUnblockedAt(process)
+    const unblockedAt = this.#getUnblockedAt(process)
+    // In 2.0.0, `joined()` resolves at a time limit even if the peer can't join.
+    const since = isOtherRelease ? startedAt : unblockedAt
     const ms = truth.now - since
     const delayMs = truth.maxDelaySince(since) + this.#extraTransferMs(process)
-    const limit = (truth.isFaultFree && since === startedAt ? maxJoinMs : maxJoinWithFaultsMs) + delayMs
+    const limit = (truth.isFaultFree && unblockedAt === startedAt ? maxJoinMs : maxJoinWithFaultsMs) + delayMs
     this.#check('joinTime', ms <= limit, () => `${label} was joining for ${ms} ms without an obstacle`)
   }
 
