@@ -43,7 +43,7 @@ t.test(`a counter's writer ID is handed to a peer on ${previousRelease.version},
   t.match(output, /^writerIds: continued 2, created 1, received 5$/m)
 })
 
-for (const plan of ['old-joiner-hides-a-gap', 'old-relay-overtakes-the-list']) {
+for (const plan of ['old-joiner-hides-a-gap', 'old-relay-overtakes-the-owner']) {
   t.test(`a peer waits for hot keys that a joining ${previousRelease.version} peer skips: ${plan}`, async (t) => {
     const file = `test/search/fixtures/${plan}.json`
     const { code, output } = await search(t, '--plan', file, '--beside', await releasedPackage())
