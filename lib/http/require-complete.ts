@@ -19,7 +19,7 @@ export function requireComplete(port: PeerPort, route: Route): Route {
     summary: `${route.summary} Returns 503 with Retry-After until this peer has its cluster's state.`,
     handler: async (exchange) => {
       if (!port.hasJoined) await port.peer.joined({ timeout: maxJoinWaitMs }).catch(() => undefined)
-      const notReady = port.isComplete ? undefined : explainNotReady(port.state)
+      const notReady = port.state.view.isComplete ? undefined : explainNotReady(port.state)
       if (notReady !== undefined) throw new HTTPError(503, notReady.code, notReady.reason, { 'retry-after': '1' })
       return route.handler(exchange)
     },

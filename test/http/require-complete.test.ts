@@ -2,8 +2,10 @@ import sinon from 'sinon'
 import t from 'tap'
 import { LiveTables, type LiveTablesDeps } from '../../lib/http/live/tables.js'
 import { MemberView } from '../../lib/http/member-view.js'
+import { requireComplete } from '../../lib/http/require-complete.js'
 import { getPeerPort } from '../../lib/peer/port.js'
 import { until } from '../fixtures/until.js'
+import { CheckingTransport, World } from '../fixtures/world.js'
 import { ask, type Question } from './fixtures/ask.js'
 import { startWaiting } from './fixtures/waiting.js'
 import { resultOf } from './live/fixtures/steps.js'
@@ -53,6 +55,19 @@ t.test('a request waits at most 7 s for the peer to join', async (t) => {
   await until(() => joined.called)
   await world.run(7_000)
   t.match(await response, unavailable)
+})
+
+t.test('a founder keeps serving its data while a misconfigured seed rejects it', async (t) => {
+  const world = new World()
+  const start = (port: number, cluster: string) =>
+    world.peer(port, [':9000', ':9001'], { cluster, transport: new CheckingTransport(world) }).start()
+  const peer = await world.settle(start(9001, 'production').joined())
+  start(9000, 'typo')
+  await world.until(() => !peer.isComplete)
+  const handler = sinon.spy()
+  await requireComplete(getPeerPort(peer), { handler } as never).handler({} as never)
+  t.ok(handler.called)
+  await world.stop()
 })
 
 t.test('the OpenAPI document mentions the 503', async (t) => {
