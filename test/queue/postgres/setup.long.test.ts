@@ -7,6 +7,7 @@ import { open } from '../../../lib/queue/postgres/own-pools.js'
 import { schemaSql } from '../../../lib/queue/postgres/schema.js'
 import { openQueue } from '../../../lib/work/index.js'
 import { fileTimeoutMs } from '../../fixtures/limits.js'
+import { commitOf } from '../../fixtures/release.js'
 import { until } from '../../fixtures/until.js'
 import { noPostgres, postgres, sql } from '../fixtures/postgres.js'
 import { asRole, createRoles, outdatedDumps, restoreDump } from './fixtures/dumps.js'
@@ -35,10 +36,11 @@ async function countMigrationLockWaiters(schema: TestSchema): Promise<number> {
 }
 
 t.test('setting up and upgrading the schema', { skip: noPostgres ?? false }, async (t) => {
-  const [server, released] = await Promise.all([postgres({ max_connections: 200 }), releasedEngine()])
+  // These tests need a release whose schema is out of date, and 1.9.0 is the latest one.
+  const [server, released] = await Promise.all([postgres({ max_connections: 200 }), releasedEngine(commitOf('1.9.0'))])
   t.teardown(() => server.remove())
   await createRoles(server)
-  /** Restores a dump, brings it up to the previous release, and opens it with that as a role that can't upgrade it. */
+  /** Restores a dump, brings it up to release 1.9.0, and opens it with that as a role that can't upgrade it. */
   const outdated = async (t: Test, version: string) => {
     const { schema } = await restoreDump(t, server, version)
     const [keeper, plain] = [asRole(schema, 'keeper'), asRole(schema, 'plain')]
@@ -47,7 +49,7 @@ t.test('setting up and upgrading the schema', { skip: noPostgres ?? false }, asy
   }
 
   for (const version of outdatedDumps) {
-    await t.test(`ten processes upgrade a schema from ${version} while the previous release uses it`, async (t) => {
+    await t.test(`ten processes upgrade a schema from ${version} while release 1.9.0 uses it`, async (t) => {
       const { schema, keeper, plain, old } = await outdated(t, version)
       const client = await begin(t, schema, `insert into @.inbox values (nextval('@.serials'), 'a', 's', '', 0, false)`)
       await old.consume('s', 10, (delivery) => void old.finish(delivery, success))

@@ -4,7 +4,7 @@ import { open } from '../../../../lib/queue/postgres/own-pools.js'
 import { schemaSql } from '../../../../lib/queue/postgres/schema.js'
 import { functionsVersion, toHex } from '../../../../lib/queue/postgres/wire.js'
 import { fileTimeoutMs } from '../../../fixtures/limits.js'
-import { releases } from '../../../fixtures/release.js'
+import { commitOf, releases } from '../../../fixtures/release.js'
 import { until } from '../../../fixtures/until.js'
 import { noPostgres, postgres, sql } from '../../fixtures/postgres.js'
 import { asRole, createRoles, outdatedDumps, restoreDump } from '../fixtures/dumps.js'
@@ -39,7 +39,8 @@ async function oldRoutines(schema: TestSchema): Promise<string[]> {
 const rejecting = 'call_2 call_3 call_5 enqueue_2 enqueue_3 enqueue_5 place_2 place_3 place_5 step'.split(' ')
 
 t.test('replacing the functions of earlier releases', { skip: noPostgres ?? false }, async (t) => {
-  const [server, released] = await Promise.all([postgres(), releasedEngine()])
+  // These tests need a release whose schema is out of date, and 1.9.0 is the latest one.
+  const [server, released] = await Promise.all([postgres(), releasedEngine(commitOf('1.9.0'))])
   t.teardown(() => server.remove())
   await createRoles(server)
   const createdByPrevious = async (t: Test) => {
@@ -79,7 +80,7 @@ t.test('replacing the functions of earlier releases', { skip: noPostgres ?? fals
   })
 
   for (const version of outdatedDumps.slice(0, -1)) {
-    await t.test(`the previous release must restart if it started on the schema of ${version}`, async (t) => {
+    await t.test(`release 1.9.0 must restart if it started on the schema of ${version}`, async (t) => {
       const { schema } = await restoreDump(t, server, version)
       const plain = asRole(schema, 'plain')
       const old = await openAs(t, released.open, plain)
@@ -94,7 +95,7 @@ t.test('replacing the functions of earlier releases', { skip: noPostgres ?? fals
     })
   }
 
-  await t.test('every function of the previous release is kept for the statements that are running', async (t) => {
+  await t.test('every function of release 1.9.0 is kept for the statements that are running', async (t) => {
     const { schema } = await createdByPrevious(t)
     const list = () =>
       schema.sql(
@@ -105,7 +106,7 @@ t.test('replacing the functions of earlier releases', { skip: noPostgres ?? fals
     t.strictSame(await list(), before, 'a function that is missing has changed its signature')
   })
 
-  await t.test('a statement of the previous release that is running during an upgrade succeeds', async (t) => {
+  await t.test('a statement of release 1.9.0 that is running during an upgrade succeeds', async (t) => {
     const { schema, old } = await createdByPrevious(t)
     await old.add(job('before'))
     const tool = await begin(t, schema, schemaSql(schema.name))
@@ -117,7 +118,7 @@ t.test('replacing the functions of earlier releases', { skip: noPostgres ?? fals
     t.equal(await adding, 'stored')
   })
 
-  await t.test('an upgrade locks no table of the previous release against writes', async (t) => {
+  await t.test('an upgrade locks no table of release 1.9.0 against writes', async (t) => {
     const { schema } = await createdByPrevious(t)
     const tables = await schema.sql<{ it: string }>(`select '@.' || tablename it from pg_tables where schemaname = '@'`)
     await begin(t, schema, `lock ${tables.map(({ it }) => it).join()} in row exclusive mode`)
@@ -145,7 +146,7 @@ t.test('replacing the functions of earlier releases', { skip: noPostgres ?? fals
     t.equal(await (await openAs(t, open, asRole(schema, 'plain'))).add(job('a')), 'stored')
   })
 
-  await t.test('jobs of the previous release are unchanged by an upgrade in every state, and then run', async (t) => {
+  await t.test('jobs of release 1.9.0 are unchanged by an upgrade in every state, and then run', async (t) => {
     const { schema, old } = await createdByPrevious(t)
     const held: Delivery[] = []
     for (const token of ['done', 'dead', 'held']) await old.add(job(token))
@@ -155,7 +156,7 @@ t.test('replacing the functions of earlier releases', { skip: noPostgres ?? fals
     await old.finish(held[0]!, success)
     await old.bury(held[1]!, failure)
     for (const token of ['ready', 'failed']) await old.add(job(token))
-    // Cancel the job in the way that the previous release does.
+    // Cancel the job in the way that release 1.9.0 does.
     const cancellation = [{ token: 'failed', is_dead: false, keep: 60_000, outcome: toHex(failure) }]
     await schema.sql(`call @.call_4('abort_some', $1, null, null)`, [JSON.stringify(cancellation)])
     await old.add(job('delayed', { delayMs: 3_600_000 }))
