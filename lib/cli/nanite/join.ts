@@ -1,7 +1,5 @@
 import type { Command } from 'commander'
-import { parseSeed, splitSeeds } from '../../host/seed-addresses.js'
 import type { Telepathine, TelepathineOptions } from '../../index.js'
-import { hasLoopbackHost } from '../../net/address/address.js'
 import { integerInRange, collectRepeatedOption, insecureOption } from '../common/arguments.js'
 import { addConfigSources } from '../common/config.js'
 import { logger, suppressDuplicateLossWarnings, warn } from '../common/output.js'
@@ -45,6 +43,8 @@ export async function joinCluster(
   interrupted: AbortSignal,
   started: Promise<void> = Promise.resolve(),
 ): Promise<Telepathine> {
+  const { parseSeed, splitSeeds } = await import('../../host/seed-addresses.js')
+  const { hasLoopbackHost } = await import('../../net/address/address.js')
   // Without a key, the peer rejects a remote seed instead, because `auto` would open its port to the network.
   const hasRemoteSeed = seed?.flatMap(splitSeeds).some((each) => !hasLoopbackHost(parseSeed(each)))
   if (hasRemoteSeed && network !== undefined) address ??= 'auto'

@@ -6,7 +6,7 @@ import * as presentCore from '../../../lib/index.js'
 import { schemaSql } from '../../../lib/queue/postgres/schema.js'
 import * as presentWork from '../../../lib/work/index.js'
 import { fileTimeoutMs } from '../../fixtures/limits.js'
-import { releasedPackage } from '../../fixtures/release.js'
+import { previousRelease, releasedPackage } from '../../fixtures/release.js'
 import { until } from '../../fixtures/until.js'
 import { captureWarnings } from '../../fixtures/warnings.js'
 import { noPostgres, postgres, sql } from '../fixtures/postgres.js'
@@ -105,8 +105,8 @@ t.test('sharing a schema with the previous release', { skip: noPostgres ?? false
     await t.rejects(work.outcome(await work.enqueue('dependent', '', { after: [canceled] })), { code: 'ERR_ABORTED' })
   })
 
-  await t.test('both releases interoperate if the previous one started before the schema was upgraded', async (t) => {
-    const { schema } = await restoreDump(t, server, '1.9.0')
+  await t.test('both releases interoperate on stored data if the previous one started first', async (t) => {
+    const { schema } = await restoreDump(t, server, previousRelease.version)
     const theirs = await start(t, old, asRole(schema, 'plain'))
     const ours = await start(t, present, asRole(schema, 'keeper'))
     await cooperate(t, ours, theirs, 'down')
