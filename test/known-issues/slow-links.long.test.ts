@@ -111,7 +111,7 @@ t.test('known issue: Slow join after large writes', async (t) => {
   t.ok(Math.max(...after) < 2_000, `workaround: it is fast if the peer writes afterward (${after.join(', ')} ms)`)
 })
 
-t.test('known issue: Slow join beside busy map writers', async (t) => {
+t.test('known issue: Slow join under heavy map writes', async (t) => {
   /** Six peers rewrite 600 kB of a map, while a seventh joins over a link that carries 100 kB/s. */
   const timeJoin = async (bytesPerSecond: number) => {
     const sim = await formed(t, { peers: 6 })
