@@ -1,13 +1,6 @@
 /** Validates entity options and fills in the defaults. The functions throw a `TelepathineError` for invalid values. */
 import { invalidArgument } from '../common/arguments.js'
-import {
-  checkFlag,
-  checkFunction,
-  checkSignal,
-  ineffectiveOption,
-  integerFrom,
-  OptionReader,
-} from '../common/options.js'
+import { checkFlag, checkFunction, checkSignal, integerFrom, OptionReader } from '../common/options.js'
 import { checkTimeout, defaultCallTimeoutMs } from '../work/options.js'
 import type { EntitiesOptions, EntityCallOptions, EntityKeysOptions, ListenOptions } from './types.js'
 
@@ -40,13 +33,7 @@ export type EntitiesSettings = ReturnType<typeof parseEntitiesOptions>
 
 /** @param maxPayloadBytes the dispatcher's option */
 export function parseEntitiesOptions(options: EntitiesOptions, hasQueue: boolean, maxPayloadBytes: number) {
-  const { host = true, leaseMS, waitForLease = false, ...limits } = entitiesOptions.read(options)
-  // A lease option shows that the state was meant to be stored. Peers that only call entities need no queue, and can
-  // share their options with the hosts.
-  if (host && !hasQueue && (leaseMS !== undefined || waitForLease)) {
-    const option = leaseMS === undefined ? 'waitForLease' : 'leaseMS'
-    throw ineffectiveOption(option, 'without a queue', 'pass a queue to the Dispatcher, or remove it')
-  }
+  const { host = true, leaseMS = 5_000, waitForLease = false, ...limits } = entitiesOptions.read(options)
   // Without a queue, state is sent to the next host in a call, so it must fit within the payload limit.
   const transferableBytes = hasQueue ? Infinity : maxPayloadBytes >> 2
   if (host && (limits.maxStateBytes ?? 0) > transferableBytes) {
@@ -55,7 +42,7 @@ export function parseEntitiesOptions(options: EntitiesOptions, hasQueue: boolean
   }
   return {
     isHost: host,
-    leaseMs: leaseMS ?? 5_000,
+    leaseMs: leaseMS,
     waitsForLease: waitForLease,
     maxOpen: 250_000,
     maxWaiting: 10_000,

@@ -106,14 +106,14 @@ export interface EntitiesOptions {
   /** Whether this peer hosts entities. If `false`, it can only call and listen to them. Default: `true`. */
   host?: boolean | undefined
   /**
-   * How long an unresponsive peer keeps its entities, in milliseconds, from 500 to 600,000. A host must have a
-   * queue to set it. Default: 5,000.
+   * How long an unresponsive peer keeps its entities, in milliseconds, from 500 to 600,000. It applies once the host
+   * has a queue. Default: 5,000.
    */
   leaseMS?: number | undefined
   /**
    * Whether to wait for the previous owner's lease to expire even if its port refuses connections. On PostgreSQL and
    * JetStream, this prevents a second instance when a firewall blocks a live host, and reads no longer confirm the
-   * lease. Failover from a killed peer then takes about `leaseMS`. A host must have a queue to set it.
+   * lease. Failover from a killed peer then takes about `leaseMS`. It applies once the host has a queue.
    * Default: `false`.
    */
   waitForLease?: boolean | undefined

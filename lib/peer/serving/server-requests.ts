@@ -174,15 +174,15 @@ function getTCPSocket(socket: Socket): Socket {
  * Whether a request is from an `EventSource`. Shutdown doesn't wait for these, because the response never ends and the
  * client reconnects automatically.
  */
-function isEventSourceRequest(method: string | undefined, { accept }: IncomingHttpHeaders): boolean {
+export function isEventSourceRequest(method: string | undefined, { accept }: IncomingHttpHeaders): boolean {
   return method === 'GET' && accept === 'text/event-stream'
 }
 
 /** Prevents the client from sending another request on the connection. */
-function disableKeepAlive(response: ServerResponse | undefined): void {
+export function disableKeepAlive(response: ServerResponse | undefined): void {
   if (response?.headersSent === false) response.shouldKeepAlive = false
 }
 
-function isSocketIOPoll({ method, url = '' }: IncomingMessage): boolean {
+export function isSocketIOPoll({ method, url = '' }: IncomingMessage): boolean {
   return method === 'GET' && /[?&]EIO=\d&transport=polling\b/.test(url)
 }

@@ -1,4 +1,6 @@
 /** The hooks through which layers take part in a shutdown. `routine.ts` runs them. */
+import { setMaxListeners } from 'node:events'
+import { TelepathineError } from '../../common/errors.js'
 import type { TimeLimit } from '../../common/async/time-limit.js'
 import type { Clock } from '../../common/time/clock.js'
 import type { Loss, Losses } from './losses.js'
@@ -48,6 +50,13 @@ export const defaultGraceMs = 5_000
 /** How long shutdown keeps accepting calls from code that no layer tracks, such as a socket's `close` listener. */
 const untrackedCallsGraceMs = 1_000
 
+function createStopController(): AbortController {
+  const controller = new AbortController()
+  // Every open stream and long poll can add a listener.
+  setMaxListeners(0, controller.signal)
+  return controller
+}
+
 /** Holds the hooks of a peer's layers, and tracks the phase of the peer's shutdown. */
 export class ShutdownRegistry {
   readonly layers = new Set<ShutdownHooks>()
@@ -69,10 +78,24 @@ export class ShutdownRegistry {
   lastNonHandlerWorkAt = 0
   /** Set from the peer's first `stop()` call until that shutdown has finished. */
   losses: Losses | undefined
+  #stopController = createStopController()
   readonly #clock: Clock
 
   constructor(clock: Clock) {
     this.#clock = clock
+  }
+
+  /** Aborts when the peer stops accepting work. It is replaced when the peer is started again. */
+  get stopping(): AbortSignal {
+    return this.#stopController.signal
+  }
+
+  abortStopping(): void {
+    this.#stopController.abort(new TelepathineError('ERR_STOPPED', 'the peer is shutting down'))
+  }
+
+  renewStopping(): void {
+    if (this.stopping.aborted) this.#stopController = createStopController()
   }
 
   /** True from when the peer's `stop()` is called with `grace` until the grace period ends. */

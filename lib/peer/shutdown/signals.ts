@@ -1,49 +1,68 @@
 /** Implements the `stopOnSignals` option. All peers of a process share one set of listeners, and exit together. */
+import type { Cluster, Worker } from 'node:cluster'
+import { setTimeout as delay } from 'node:timers/promises'
 import { TelepathineError } from '../../common/errors.js'
-import { ineffectiveOption } from '../../common/options.js'
 import { errorCodeOf, errorProperty } from '../../common/thrown.js'
+import { warnOnce } from '../../common/warnings.js'
+import { defaultStopTimeoutMs } from '../option-checks.js'
 import type { SignalOptions, StopOptions } from '../types.js'
-import { defaultGraceMs } from './hooks.js'
+import { defaultGraceMs, type ShutdownRegistry } from './hooks.js'
+import { OtherHandlers, stopSignals } from './other-handlers.js'
+import { OwnPortServers } from './own-port-servers.js'
 
-const signals = ['SIGINT', 'SIGTERM'] as const
 /** One Ctrl-C can arrive twice: from the terminal, and from a parent process that forwards it, such as npm. */
 const duplicateSignalMs = 1_000
+const pollIntervalMs = 10
 
 const targets = new Set<SignalTarget>()
 const printedErrors = new Set<unknown>()
+const otherHandlers = new OtherHandlers()
+const servers = new OwnPortServers((port) => [...targets].some(({ peer }) => peer.port === port))
+const listeners = stopSignals.map((signal) => [signal, () => handleSignal(signal)] as const)
 let signalCount = 0
 let lastSignalAt = -Infinity
+let isExiting = false
+
+/** Only the main thread receives signals. */
+export function receivesSignals(): boolean {
+  return process.getBuiltinModule('node:worker_threads').isMainThread
+}
 
 /** A peer that has the `stopOnSignals` option. */
 export class SignalTarget {
-  readonly peer: { stop(options: StopOptions): Promise<void> }
+  readonly peer: { readonly port: number; stop(options?: StopOptions): Promise<void> }
   readonly options: SignalOptions
-  /** The open queues that were passed to the peer's dispatchers. */
-  readonly queues: Iterable<{ close(): Promise<void> }>
+  readonly registry: ShutdownRegistry
   /** The result of the latest `stop()` call, until it settles. */
   pendingStop: Promise<void> | undefined
 
-  /** @throws TelepathineError `ERR_OPTION` in a worker thread */
-  constructor(peer: SignalTarget['peer'], options: SignalOptions, queues: SignalTarget['queues']) {
-    if (!process.getBuiltinModule('node:worker_threads').isMainThread) {
-      const remedy = 'handle signals in the main thread, and send this thread a message to call stop()'
-      throw ineffectiveOption('stopOnSignals', 'in a worker thread', remedy)
-    }
+  constructor(peer: SignalTarget['peer'], options: SignalOptions, registry: ShutdownRegistry) {
     this.peer = peer
     this.options = options
-    this.queues = queues
+    this.registry = registry
+  }
+
+  /** The options of the shutdown that a signal starts, or undefined until then. */
+  get stopOptions(): StopOptions | undefined {
+    const { drainMS, grace = defaultGraceMs, timeoutMS } = this.options
+    return isExiting ? { drainMS, grace, timeoutMS } : undefined
+  }
+
+  /** How long that shutdown can take. */
+  get limitMs(): number {
+    const { drainMS = 0, grace = defaultGraceMs, timeoutMS = defaultStopTimeoutMs } = this.options
+    return drainMS + grace + timeoutMS
   }
 
   listen(): void {
-    if (signalCount > 0) return
-    if (targets.size === 0) for (const signal of signals) process.on(signal, handleSignal)
+    if (isExiting) return
+    if (targets.size === 0) setListening(true)
     targets.add(this)
   }
 
   /** @throws TelepathineError `ERR_STOPPED` if a signal has already arrived */
   onStart(): void {
-    if (signalCount > 0)
-      throw new TelepathineError('ERR_STOPPED', 'cannot start, because a signal is stopping the process')
+    if (isExiting) throw new TelepathineError('ERR_STOPPED', 'cannot start, because a signal is stopping the process')
     this.listen()
   }
 
@@ -52,45 +71,95 @@ export class SignalTarget {
     const pending = stopped.finally(() => {
       if (this.pendingStop !== pending) return
       this.pendingStop = undefined
-      if (signalCount > 0 || isRestarted()) return
+      if (isExiting || isRestarted()) return
       targets.delete(this)
-      if (targets.size === 0) for (const signal of signals) process.off(signal, handleSignal)
+      if (targets.size === 0) setListening(false)
     })
     return (this.pendingStop = pending)
   }
 }
 
-function handleSignal(): void {
-  if (performance.now() < lastSignalAt + duplicateSignalMs) return
+function setListening(isListening: boolean): void {
+  const update = isListening ? 'prependListener' : 'off'
+  for (const [signal, listener] of listeners) process[update](signal, listener)
+  getClusterWorker()?.[update]('disconnect', handleDisconnect)
+  servers.setTracking(isListening)
+}
+
+function getClusterWorker(): Worker | undefined {
+  return process.send && (process.getBuiltinModule('node:cluster') as unknown as Cluster).worker
+}
+
+/** If the primary of `node:cluster` exits, Node.js exits each worker that didn't expect to be disconnected. */
+function handleDisconnect(this: Worker): void {
+  if (this.exitedAfterDisconnect) return
+  this.exitedAfterDisconnect = true
+  beginExit()
+}
+
+function handleSignal(signal: NodeJS.Signals): void {
+  beginExit()
+  if (otherHandlers.onSignal(signal) || performance.now() < lastSignalAt + duplicateSignalMs) return
   lastSignalAt = performance.now()
   signalCount++
-  if (signalCount === 1) {
-    process.on('uncaughtException', handleUncaught)
-    // Ctrl-C also ends the other processes of a pipeline, which must not turn a log line into a crash.
-    for (const stream of [process.stdout, process.stderr]) stream.on('error', () => undefined)
-    // Let the program's own listeners run first, while the peer is still usable.
-    queueMicrotask(() => void stopAndExit())
-  } else if (signalCount === 2) {
-    void runStep(targets, ({ peer }) => peer.stop({ grace: 0 }))
-  } else {
-    process.exit(1)
+  if (signalCount === 2) void runStep(targets, ({ peer }) => peer.stop({ grace: 0 }))
+  if (signalCount === 3) process.exit(1)
+}
+
+function beginExit(): void {
+  if (isExiting) return
+  isExiting = true
+  process.on('uncaughtException', handleUncaught)
+  // Ctrl-C also ends the other processes of a pipeline, which must not turn a log line into a crash.
+  for (const stream of [process.stdout, process.stderr]) stream.on('error', () => undefined)
+  servers.drain()
+  for (const { registry } of targets) {
+    registry.add({ hasWorkOutsideHandlers: () => servers.isBusy })
+    registry.stopping.addEventListener('abort', stopServersAfterDrain)
   }
+  stopServersAfterDrain()
+  // Let the program's own listeners run first, while the peer is still usable.
+  queueMicrotask(() => void stopAndExit())
+}
+
+function stopServersAfterDrain(): void {
+  if ([...targets].every(({ registry }) => registry.stopping.aborted)) servers.stopAccepting()
 }
 
 async function stopAndExit(): Promise<void> {
-  await runStep(targets, async ({ peer, pendingStop, options: { drainMS, grace = defaultGraceMs, timeoutMS } }) => {
+  const limitMs = Math.max(...[...targets].map((target) => target.limitMs))
+  const deadline = performance.now() + limitMs
+  await runStep(targets, async ({ peer, pendingStop, stopOptions }) => {
     // Calling `stop()` during the program's own shutdown could shorten its drain or grace period.
     if (pendingStop !== undefined) await pendingStop.catch(fail)
-    await peer.stop({ drainMS, grace, timeoutMS })
+    await peer.stop(stopOptions)
   })
+  // Don't await this yet, so that a long poll doesn't delay the next steps. They may be waiting for the server to close.
+  const served = waitWhile(() => servers.isBusy, 'web requests', deadline).then(() => servers.closeConnections())
   await runStep(new Set([...targets].map(({ options }) => options.afterStop)), (afterStop) => afterStop?.())
-  await runStep(new Set([...targets].flatMap(({ queues }) => [...queues])), (queue) => queue.close())
+  await runStep(new Set([...targets].flatMap(({ registry }) => [...registry.queues])), (queue) => queue.close())
+  await served
+  // The channel to the primary would keep the event loop from becoming empty.
+  if (getClusterWorker() !== undefined) process.channel?.unref()
+  await waitWhile(() => otherHandlers.isBusy, 'signal handlers', deadline)
   // Node.js prints warnings on the next tick, and `process.exit()` discards output that a pipe hasn't accepted yet.
   await new Promise((resolve) => setImmediate(resolve))
   await runStep([process.stdout, process.stderr], (stream) => {
     return stream.writableLength > 0 && new Promise((resolve) => stream.write('', resolve))
   })
   process.exit()
+}
+
+/** Resolves when the program's work is done, the event loop is empty, the deadline passes or a second signal arrives. */
+async function waitWhile(isBusy: () => boolean, work: string, deadline: number): Promise<void> {
+  const idle = new Promise((resolve) => process.once('beforeExit', () => resolve(true)))
+  while (isBusy() && signalCount < 2) {
+    if (performance.now() >= deadline) {
+      const cause = `the shutdown has reached its time limit, although the program's ${work} may not have finished`
+      return warnOnce(work, `${cause}: raise stopOnSignals.grace, or end what keeps running`, 'ERR_TIMEOUT')
+    }
+    if (await Promise.race([idle, delay(pollIntervalMs, false, { ref: false })])) return
+  }
 }
 
 /** Runs a step on all items concurrently. Never rejects, so that a failure doesn't skip the later steps. */
@@ -100,8 +169,11 @@ async function runStep<T>(items: Iterable<T>, step: (item: T) => unknown): Promi
 
 /** Startup code and timers keep running, and must not crash the shutdown when it makes their calls fail. */
 function handleUncaught(error: unknown): void {
-  const code = errorCodeOf(error)
-  if (code === 'ERR_STOPPED' || code === 'ERR_QUEUE' || printedErrors.has(error)) return
+  // Node.js wraps the reason of `peer.stopping` in an `AbortError`.
+  const code = errorCodeOf(errorCodeOf(error) === 'ABORT_ERR' ? errorProperty(error, 'cause') : error)
+  // If a signal handler's call fails, whatever it meant to save is lost.
+  const isExpected = (code === 'ERR_STOPPED' || code === 'ERR_QUEUE') && !otherHandlers.isCurrent
+  if (isExpected || printedErrors.has(error)) return
   if (process.listenerCount('uncaughtException') > 1) return
   fail(error)
   // An error that didn't come from this library ends the process as usual.

@@ -1,0 +1,92 @@
+/** Finds the web servers that listen on their own port, so that a signal doesn't cut off their requests. */
+import { subscribe, unsubscribe } from 'node:diagnostics_channel'
+import type { Server, ServerResponse } from 'node:http'
+import type { Http2Server, Http2Session, Http2Stream, IncomingHttpHeaders } from 'node:http2'
+import type { Socket } from 'node:net'
+import { disableKeepAlive, isEventSourceRequest, isSocketIOPoll } from '../serving/server-requests.js'
+
+type WebServer = Server | Http2Server
+
+/** A server becomes known with its first request, because Node.js doesn't list the servers of a process. */
+export class OwnPortServers {
+  readonly #isPeerPort: (port: number | undefined) => boolean
+  readonly #servers = new Set<WebServer>()
+  readonly #sessions = new Set<Http2Session>()
+  /** The in-flight requests, apart from the open-ended ones of `EventSource` and Socket.IO clients, which reconnect. */
+  readonly #requests = new Set<ServerResponse | Http2Stream>()
+  #isDraining = false
+  #isClosing = false
+
+  constructor(isPeerPort: (port: number | undefined) => boolean) {
+    this.#isPeerPort = isPeerPort
+  }
+
+  get isBusy(): boolean {
+    return this.#requests.size > 0
+  }
+
+  setTracking(isTracking: boolean): void {
+    const update = isTracking ? subscribe : unsubscribe
+    update('http.server.request.start', this.#onRequest)
+    update('net.server.socket', this.#onSocket)
+  }
+
+  /** Starts responding with `Connection: close`. Idle connections stay open, because a request might be in flight. */
+  drain(): void {
+    this.#isDraining = true
+    for (const request of this.#requests) if ('shouldKeepAlive' in request) disableKeepAlive(request)
+  }
+
+  stopAccepting(): void {
+    this.#isClosing = true
+    for (const server of this.#servers) closePort(server)
+    for (const session of this.#sessions) session.close()
+  }
+
+  closeConnections(): void {
+    for (const server of this.#servers) if ('closeAllConnections' in server) server.closeAllConnections()
+    for (const session of this.#sessions) session.destroy()
+  }
+
+  readonly #onRequest = (message: unknown): void => {
+    const { server, socket, response } = message as { server: WebServer; socket: Socket; response: ServerResponse }
+    if (this.#isPeerPort(socket.localPort)) return
+    this.#addServer(server)
+    if (this.#isDraining) disableKeepAlive(response)
+    const { req } = response
+    if (!isEventSourceRequest(req.method, req.headers) && !isSocketIOPoll(req)) addUntilClosed(this.#requests, response)
+  }
+
+  /** Finds HTTP/2 servers, whose streams have no diagnostics channel in Node.js 20. */
+  readonly #onSocket = (message: unknown): void => {
+    const { server } = (message as { socket: { server?: WebServer } }).socket
+    if (!server || !('updateSettings' in server) || this.#servers.has(server)) return
+    this.#addServer(server)
+    server.on('stream', this.#onStream)
+  }
+
+  readonly #onStream = (stream: Http2Stream, headers: IncomingHttpHeaders): void => {
+    if (stream.session !== undefined) addUntilClosed(this.#sessions, stream.session)
+    // Defer closing, because the client may have sent more requests along with this one.
+    if (this.#isClosing) setImmediate(() => stream.session?.close())
+    if (!isEventSourceRequest(headers[':method'], headers)) addUntilClosed(this.#requests, stream)
+  }
+
+  #addServer(server: WebServer): void {
+    addUntilClosed(this.#servers, server)
+    if (this.#isClosing) closePort(server)
+  }
+}
+
+function addUntilClosed<T extends NodeJS.EventEmitter>(items: Set<T>, item: T): void {
+  if (!items.has(item)) items.add(item.once('close', () => items.delete(item)))
+}
+
+/**
+ * Stops a server from accepting connections. Node.js has no public API for only that: `close()` would also truncate
+ * large responses, and make the program's own `close()` call fail.
+ */
+function closePort(server: WebServer): void {
+  const handle = Reflect.get(server, '_handle') as { close(): void } | null | undefined
+  handle?.close()
+}
