@@ -41,7 +41,4 @@ async function serve() {
     response.end(`process ${process.pid} of ${peer.livePeers().length + 1}, visit ${visits.value}\n`)
   })
   server.listen(Number(WEB_PORT), '127.0.0.1', () => console.log(`process ${process.pid} is up`))
-
-  // A stopped peer can't count visits, so close the server first. These listeners run before the peer stops.
-  for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => server.close().closeAllConnections())
 }

@@ -43,6 +43,11 @@ export class OwnPortServers {
     for (const session of this.#sessions) session.close()
   }
 
+  /** Called when a peer's grace period ends, because a later request on an idle connection couldn't use that peer. */
+  closeIfIdle(): void {
+    if (this.#isClosing && !this.isBusy) this.closeConnections()
+  }
+
   closeConnections(): void {
     for (const server of this.#servers) if ('closeAllConnections' in server) server.closeAllConnections()
     for (const session of this.#sessions) session.destroy()

@@ -114,7 +114,7 @@ function beginExit(): void {
   for (const stream of [process.stdout, process.stderr]) stream.on('error', () => undefined)
   servers.drain()
   for (const { registry } of targets) {
-    registry.add({ hasWorkOutsideHandlers: () => servers.isBusy })
+    registry.add({ hasWorkOutsideHandlers: () => servers.isBusy, abortWork: () => servers.closeIfIdle() })
     registry.stopping.addEventListener('abort', stopServersAfterDrain)
   }
   stopServersAfterDrain()
