@@ -10,7 +10,6 @@ import { defineEntity, Entities } from '../lib/entities/index.js'
 import { Telepathine } from '../lib/index.js'
 import { Dispatcher } from '../lib/work/index.js'
 import { Cluster, counter, keysOf } from './entities/fixtures/cluster.js'
-import { collectResponses, clientOn, longPattern, overTCP, serviceOn } from './fixtures/nest-service.js'
 import { GuideRunner } from './fixtures/guide-runner.js'
 import type { RunningCommand } from './fixtures/guide-runner.js'
 import { RawClient } from './fixtures/raw-client.js'
@@ -60,7 +59,7 @@ t.test('every example is covered by a test', async (t) => {
     'cron.js',
     'editor.js', // See test/cluster/editor.long.test.ts.
     'flexible', // Tested in test/package/redis, which installs its dependency.
-    'nest',
+    'nest', // See test/cluster/nest.long.test.ts.
     'notes',
     'online.js',
     'ratelimit.js',
@@ -490,108 +489,6 @@ t.test('the rate limit example shares one limit across all processes', async (t)
   }
   for (let left = 10; left > 0; left--) t.strictSame(await ask(left), { status: 200, left: left - 1 })
   for (const i of [0, 1]) t.strictSame(await ask(i), { status: 429, left: 0 })
-})
-
-t.test("the Nest example's services exchange messages, streams and events", async (t) => {
-  const packages = ['@nestjs/core', '@nestjs/common', '@nestjs/microservices', 'reflect-metadata', 'rxjs']
-  const [first, second] = await startTwo(t, 'nest/service.js', packages)
-  t.match(second.output, /^6\n\[ 1, 2, 3 \]\n/)
-  t.ok(await first.says((text) => text.includes('has joined')), first.output)
-  second.child.kill('SIGTERM')
-  t.equal(await second.ended, 0, second.output)
-})
-
-t.test('on SIGTERM, the Nest jobs example finishes its jobs before closing its services and its queue', async (t) => {
-  const newcomer = await GuideRunner.create(t)
-  await newcomer.bring('examples')
-  for (const name of ['@nestjs/core', '@nestjs/common', 'reflect-metadata']) await newcomer.link(name)
-  const port = await freePorts(1)
-  const app = newcomer.start(`exec node examples/nest/jobs.js ${port}`)
-  t.ok(await app.says((text) => text.includes('is up')), app.output)
-  t.equal((await fetch(`http://127.0.0.1:${port}/welcome/ada`, { method: 'POST' })).status, 201)
-  await app.says((text) => text.includes('sending'))
-  app.child.kill('SIGTERM')
-  await app.says((text) => text.includes('the queue is closed'))
-  t.match(app.output, /is up\nsending to ada\nsent to ada\nthe mailer is closed\nthe queue is closed\n$/)
-})
-
-t.test("the Nest transport returns the same responses as Nest's TCP transport", async (t) => {
-  const [peer, work] = await member(t)
-  const [tcp] = [await overTCP(t), await serviceOn(t, peer, work)]
-  // The first message is sent before the peer has finished starting.
-  const caller = new Telepathine(0, [peer.name]).start()
-  t.teardown(() => caller.stop())
-  const client = clientOn(caller, new Dispatcher(caller))
-  const messages: [unknown, unknown][] = [
-    ['echo', { at: new Date(0), missing: undefined, bytes: Buffer.from('a') }],
-    ['echo', 0],
-    [longPattern, 1],
-    [7, 1],
-    ['context', 1],
-    ['nothing', 1],
-    ['empty', 1],
-    ['falsy', 1],
-    ['user', 1],
-    ['count', 20_000],
-    ['throw', 1],
-    ['refuse', 'no user'],
-    ['refuse', { statusCode: 404, message: ['a', 'b'], code: 'ERR_BUSY', data: { id: 1 } }],
-  ]
-  for (const [pattern, data] of messages) {
-    const [got, wanted] = [
-      await collectResponses(client, pattern, data),
-      await collectResponses(tcp.client, pattern, data),
-    ]
-    t.equal(JSON.stringify(got), JSON.stringify(wanted), JSON.stringify(pattern).slice(0, 20))
-    if (pattern !== 'count') t.strictSame(got, wanted)
-  }
-  t.match(await collectResponses(client, 'unknown', 1), { error: { code: 'ERR_NO_WORKER' } })
-  t.match(await collectResponses(client, 'echo', 1n), { error: TypeError })
-})
-
-t.test("the Nest transport delivers events like Nest's TCP transport, and only to running services", async (t) => {
-  const [peer, work] = await member(t)
-  const [otherPeer, otherWork] = await member(t, peer)
-  const [tcp, own, other] = [await overTCP(t), await serviceOn(t, peer, work), await serviceOn(t, otherPeer, otherWork)]
-  const client = clientOn(peer, work)
-  for (const pattern of ['broken', 'made', 'note', 'user:1', 'user:*', 'unknown', 'last']) {
-    for (const each of [tcp.client, client]) each.emit(pattern, new Date(0))
-  }
-  for (const { log } of [tcp, own, other]) await until(() => log.includes('last'))
-  for (const { log } of [own, other]) t.strictSame(log.map(String).sort(), tcp.log.map(String).sort())
-
-  const latePeer = new Telepathine(0, [peer.name])
-  t.teardown(() => latePeer.stop())
-  const late = await serviceOn(t, latePeer, new Dispatcher(latePeer))
-  await latePeer.start().joined()
-  await other.app.close()
-  const handled = other.log.length
-  let isHeard = false
-  otherPeer.hear('last', () => (isHeard = true))
-  client.emit('last', 1)
-  await until(() => isHeard && late.log.includes('last'))
-  t.equal(other.log.length, handled, 'a closed service handles nothing')
-  t.strictSame(late.log, ['last'], 'a new service handles no earlier event')
-  t.strictSame(
-    await collectResponses(clientOn(otherPeer, otherWork), 'echo', 1),
-    { values: [1] },
-    'the dispatcher keeps running',
-  )
-})
-
-t.test('the Nest transport handles thousands of streams, and ends them when the client closes', async (t) => {
-  const [peer, work] = await member(t)
-  const { log } = await serviceOn(t, peer, work)
-  const client = clientOn(...(await member(t, peer)))
-  let [values, errors] = [0, 0]
-  const observer = { next: () => values++, error: () => errors++ }
-  const streams = Array.from({ length: 3_000 }, () => client.send('endless', 1).subscribe(observer))
-  await until(() => values === 3_000)
-  streams[0]!.unsubscribe()
-  await until(() => log.length === 1)
-  client.close()
-  await until(() => log.length === 3_000)
-  t.equal(errors, 2_999)
 })
 
 interface Topics {

@@ -60,6 +60,7 @@ export const deepSuites: Readonly<Record<string, readonly string[]>> = {
     'test/cluster/collapse-counters.',
     'test/cluster/editor.',
     'test/cluster/graphql.',
+    'test/cluster/nest.',
   ],
   'programs-commands': ['test/cli/'],
   'guides-install': ['test/readme.'],
