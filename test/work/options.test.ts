@@ -61,7 +61,7 @@ const mistakes: readonly (readonly [(scene: Scene) => unknown, RegExp, string?])
   [({ work }) => misuse(work, 'limit', 'echo', null), /perSecond must be a number/],
   [({ work }) => misuse(work, 'pause', 'echo', 60_000), /extra argument, 60000: call resume/],
   [({ work }) => misuse(work, 'retry', token, { delay: 1 }), /extra argument/],
-  [({ work }) => misuse(work, 'workers', 'echo', { tags: [] }), /extra argument/],
+  [({ work }) => misuse(work, 'workers', 'echo', { tags: [] }), /unknown option tags/],
   [({ work, served }) => misuse(work, 'lead', 'a', () => served.push(1), { ttl: 1 }), /extra argument/],
   [({ work }) => misuse(work, 'discardAll', 'echo', null), /options must be an object/],
   [({ work }) => misuse(work, 'discardAll', 'echo', { before: null }), /option before must be a time/],
@@ -77,8 +77,6 @@ const mistakes: readonly (readonly [(scene: Scene) => unknown, RegExp, string?])
   [({ store }) => misuse(store, 'set', 'k', 1, Infinity, 'NX'), /extra argument, "NX": use update/],
   [({ store }) => (misuse(store, 'keys', '', { limit: 1 }) as AsyncGenerator).next(), /extra argument/],
   [({ store }) => misuse(store, 'clear', null), /prefix must be/, 'ERR_KEY'],
-  [({ plain }) => new Entities(plain, Room, { leaseMS: 1_000 }), /option leaseMS has no effect without a queue/],
-  [({ plain }) => new Entities(plain, Room, { waitForLease: true }), /option waitForLease has no effect/],
   [({ plain }) => new Entities(plain, Room, { maxStateBytes: 1_025 }), /maxStateBytes must be at most 1024/],
 ]
 
@@ -112,7 +110,7 @@ t.test('null selects the default, and a harmless option is accepted without a wa
     () => work.gather('echo', 1, { select: 'random' }).result(),
     () => work.gather('echo', 1, { select: ([first, second]) => [first!, second!] }).result(),
     () => new Entities(plain, Room, { host: false, leaseMS: 1_000, waitForLease: true, maxStateBytes: 9_000 }),
-    () => new Entities(plain, Room, { waitForLease: false }).stop(),
+    () => new Entities(plain, Room, { leaseMS: 1_000, waitForLease: true }).stop(),
     () => new Entities(work, Room, { maxMemoryBytes: 1_000 }).get('a').misuse('keepOpen', null),
     () => Promise.all([token].map(work.retry.bind(work))),
     () => Promise.all(['other'].map(work.pause.bind(work))),

@@ -50,7 +50,7 @@ export class PeerShutdown {
     shutdown.run(async () => {
       registry.phase = 'finish'
       const startedAt = (registry.lastNonHandlerWorkAt = this.#clock.now())
-      // Its listeners can still write, even if an idle peer stops synchronously. If one calls `stop()`, it joins this run.
+      // Its listeners can still write, and a `stop()` that they call joins this shutdown.
       registry.abortStopping()
       const finished = this.closesLayers ? this.#finishWork(startedAt) : this.#finishAcceptedWork(startedAt)
       if (finished !== undefined) await finished

@@ -134,7 +134,7 @@ async function stopAndExit(): Promise<void> {
     if (pendingStop !== undefined) await pendingStop.catch(fail)
     await peer.stop(stopOptions)
   })
-  // Don't await this yet, so that a long poll doesn't delay the next steps. They may be waiting for the server to close.
+  // Await this later, so that a long poll doesn't delay the next steps.
   const served = waitWhile(() => servers.isBusy, 'web requests', deadline).then(() => servers.closeConnections())
   await runStep(new Set([...targets].map(({ options }) => options.afterStop)), (afterStop) => afterStop?.())
   await runStep(new Set([...targets].flatMap(({ registry }) => [...registry.queues])), (queue) => queue.close())
@@ -150,10 +150,11 @@ async function stopAndExit(): Promise<void> {
   process.exit()
 }
 
-/** Resolves when the program's work is done, the event loop is empty, the deadline passes or a second signal arrives. */
+/** Resolves when the work is done, the event loop is empty, the deadline passes or a second signal arrives. */
 async function waitWhile(isBusy: () => boolean, work: string, deadline: number): Promise<void> {
   const idle = new Promise((resolve) => process.once('beforeExit', () => resolve(true)))
-  while (isBusy() && signalCount < 2) {
+  while (isBusy()) {
+    if (signalCount > 1) return
     if (performance.now() >= deadline) {
       const cause = `the shutdown has reached its time limit, although the program's ${work} may not have finished`
       return warnOnce(work, `${cause}: raise stopOnSignals.grace, or end what keeps running`, 'ERR_TIMEOUT')

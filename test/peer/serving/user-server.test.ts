@@ -298,3 +298,28 @@ t.test('disposing an HTTP/2 server closes it and its idle sessions', async (t) =
   await disposed
   t.notOk(server.listening)
 })
+
+t.test('a function can supply the server, and is called once, at the first start', async (t) => {
+  let calls = 0
+  const peer = new Telepathine(0, [], { server: () => (calls++, server), http: { path: '/cluster' } })
+  t.teardown(() => peer.stop())
+  const server = createServer((_, response) => response.end('ok'))
+  t.equal(calls, 0)
+  for (let i = 0; i < 2; i++) {
+    t.equal(await ask(await peer.start().ready()), 'ok')
+    const { status } = await fetch(`http://${peer.name}/cluster/peers`, { headers: { connection: 'close' } })
+    t.equal(status, 401, "the server's visitors can't read the peer's data")
+    await peer.stop()
+  }
+  t.equal(calls, 1)
+})
+
+t.test("a function's result is checked like the option, and an app isn't mistaken for such a function", async (t) => {
+  const app: RequestListener = (_, response) => response.end()
+  const error = { code: 'ERR_OPTION', message: /option server must be an http.Server/ }
+  t.throws(() => new Telepathine(0, [], { server: app as never }), error)
+  for (const result of [undefined, app, Promise.resolve(createServer())])
+    await t.rejects(new Telepathine(0, [], { server: () => result as never }).start().ready(), error)
+  const open = new Telepathine(0, [], { server: () => createServer(), bind: '0.0.0.0', insecure: true })
+  await t.rejects(open.start().ready(), { code: 'ERR_OPTION', message: /network/ })
+})

@@ -1,50 +1,13 @@
 /** Sends real signals to programs that use `stopOnSignals`. */
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
-import t, { type Test } from 'tap'
+import t from 'tap'
 import { fileTimeoutMs } from '../../fixtures/limits.js'
-import { entryPointUrl, Script, scriptFile } from '../../fixtures/script.js'
+import { scriptFile } from '../../fixtures/script.js'
+import { clean, prelude, run, start } from './fixtures/signaled-program.js'
 
 t.jobs = 2
 t.setTimeout(fileTimeoutMs)
-
-const prelude = `
-  import { setTimeout as sleep } from 'node:timers/promises'
-  import { Telepathine } from '${entryPointUrl('telepathine')}'
-  import { Dispatcher, openQueue } from '${entryPointUrl('telepathine/work')}'
-
-  const { log } = console
-  const kill = (signal = 'SIGTERM') => process.kill(process.pid, signal)
-  const signaled = () => new Promise((resolve) => process.once('SIGTERM', resolve))
-  const never = () => new Promise(() => {})
-  const create = (options) => new Telepathine(0, [], { stopOnSignals: { afterStop: () => log('after'), ...options } })
-  const queue = await openQueue('memory:')
-  const close = queue.close.bind(queue)
-  queue.close = () => close().then(() => log('closed'))
-  /** Starts the peer, and resolves once the handler is running. */
-  async function runJob(peer, handler, name = 'job') {
-    const work = new Dispatcher(await peer.start().ready(), { queue })
-    await new Promise((resolve) => {
-      work.serve(name, (_, call) => (resolve(), handler(call)), { durable: true })
-      work.enqueue(name)
-    })
-  }
-  const finishes = (ms) => ({ signal }) => signaled().then(() => sleep(ms, 0, { signal })).then(() => log('done'))
-  setInterval(() => {}, 1_000) // Only an explicit exit ends the process.
-`
-
-async function start(t: Test, code: string): Promise<Script> {
-  return new Script(t, await scriptFile(t, prelude + code))
-}
-
-/** Runs a program, and returns its output followed by its exit code. */
-async function run(t: Test, code: string): Promise<{ result: string; stderr: string }> {
-  const script = await start(t, code)
-  const exitCode = await script.ended
-  return { result: [...script.lines, exitCode].join(' '), stderr: script.stderr }
-}
-
-const clean = (result: string) => ({ result, stderr: '' })
 
 t.test('a signal finishes the work, calls afterStop, closes the queue and exits', async (t) => {
   t.strictSame(await run(t, 'await runJob(create(), finishes(100)); kill()'), clean('done after closed 0'))
@@ -159,7 +122,7 @@ t.test('once the program has stopped the peer, a signal kills the process as usu
 t.test("the program's own listeners run before the shutdown starts", async (t) => {
   const code = `
     const peer = await create({ grace: 0 }).start().ready()
-    process.on('SIGTERM', () => (peer.set('state', 'leaving'), log('listener')))
+    process.on('SIGTERM', () => (clearInterval(leak), peer.set('state', 'leaving'), log('listener')))
     const stop = peer.stop.bind(peer)
     peer.stop = (options) => (log('stop'), stop(options))
     kill()`
@@ -200,10 +163,36 @@ t.test('the exit waits for a slow reader of the output', async (t) => {
   t.equal(script.stdout.length, bytes)
 })
 
-t.test('a worker thread, which receives no signals, rejects the option', async (t) => {
-  const file = await scriptFile(t, `${prelude} create()`)
+t.test('in a worker thread, the option does nothing', async (t) => {
+  const thread =
+    "await (await create().start().ready()).stop(); log(process.listenerCount('SIGTERM')); clearInterval(leak)"
   const code = `
     const { Worker } = await import('node:worker_threads')
-    new Worker(${JSON.stringify(file)}).on('error', (error) => (log(error.code, error.message), process.exit()))`
-  t.match((await run(t, code)).result, /^ERR_OPTION option stopOnSignals has no effect in a worker thread/)
+    new Worker(${JSON.stringify(await scriptFile(t, prelude + thread))})
+    clearInterval(leak)`
+  t.strictSame(await run(t, code), clean('0 0'))
+})
+
+/** A `node:cluster` program, whose primary runs `onStarted` once its worker is running a job. */
+const clusterOf = (onStarted: string, extra = ''): string => `
+  const { default: cluster } = await import('node:cluster')
+  if (cluster.isPrimary) {
+    clearInterval(leak)
+    const worker = cluster.fork().on('message', () => { ${onStarted} })
+  } else {
+    const peer = create({ grace: 60_000 })
+    await runJob(peer, finishes(100, stopping(peer)))
+    ${extra}
+    process.send('started')
+  }`
+
+t.test('a cluster worker finishes its work if the primary exits, with or without a signal', async (t) => {
+  for (const onStarted of ['process.exit()', 'worker.process.kill(); process.exit()'])
+    t.strictSame(await run(t, clusterOf(onStarted)), clean('done after closed 0'))
+})
+
+t.test("a cluster worker's channel doesn't delay its exit, and an expected disconnect doesn't stop it", async (t) => {
+  t.strictSame(await run(t, clusterOf('worker.process.kill()', 'signaled()')), clean('done after closed 0'))
+  const report = "process.on('disconnect', () => setImmediate(() => (log(peer.stopping.aborted), process.exit())))"
+  t.strictSame(await run(t, clusterOf('worker.disconnect()', report)), clean('false 0'))
 })
