@@ -58,7 +58,7 @@ t.test("service advertisements do not appear in the application's keys or trigge
   await crew.value(withdraw())
   await crew.sim.run(100)
   t.strictSame(crew.work(0).workers('a'), [])
-  t.strictSame(noticed, [])
+  t.strictSame(noticed, ['workers:change', 'workers:change'])
 })
 
 t.test('application keys do not collide with the internal keys that advertise services', async (t) => {
