@@ -38,6 +38,8 @@ export class UserServer implements PortServer {
   #address: AddressInfo | undefined
   /** Whether a peer is listening on behalf of this server, or is about to. */
   #isReserved = false
+  /** Whether a shutdown has closed the server, in which case the program's own `close()` call must still succeed. */
+  #isClosedByPeer = false
   #mount: RouteMount | undefined
   #portCloser: PortCloser | undefined
 
@@ -76,6 +78,7 @@ export class UserServer implements PortServer {
   opened(address: AddressInfo): void {
     this.#address = address
     this.#isReserved = true
+    this.#isClosedByPeer = false
     this.#clients.open()
     this.#requests.open()
     // Emit `listening` as if the server had opened the port. Node.js also needs this event to enforce request timeouts.
@@ -142,6 +145,7 @@ export class UserServer implements PortServer {
       hasWorkOutsideHandlers: () => port.isRunning && requests.count > 0,
       abortWork: () => {
         if (!port.isRunning) return
+        this.#isClosedByPeer ||= this.#clients.isOpen
         if (this.#clients.isOpen) this.#close(() => (Object.getPrototypeOf(server) as HTTPServer).close.call(server))
         const { count } = requests
         const cause = `${port.name} stopped before its server had responded to all requests`
@@ -190,6 +194,8 @@ export class UserServer implements PortServer {
           // This is a repeated `close()` call. Don't forward it, because Node.js doesn't know about these connections
           // and would emit `close` immediately.
           server.once('close', done ?? (() => undefined))
+        } else if (this.#isClosedByPeer && !isListening()) {
+          if (typeof done === 'function') process.nextTick(done)
         } else close.call(server, done)
         return server
       },

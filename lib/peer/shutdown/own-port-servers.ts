@@ -7,13 +7,14 @@ import { disableKeepAlive, isEventSourceRequest, isSocketIOPoll } from '../servi
 
 type WebServer = Server | Http2Server
 
-/** A server becomes known with its first request, because Node.js doesn't list the servers of a process. */
+/** Doesn't wait for the open-ended requests of `EventSource` and Socket.IO clients, which reconnect. */
 export class OwnPortServers {
   readonly #isPeerPort: (port: number | undefined) => boolean
   readonly #servers = new Set<WebServer>()
   readonly #sessions = new Set<Http2Session>()
-  /** The in-flight requests, apart from the open-ended ones of `EventSource` and Socket.IO clients, which reconnect. */
-  readonly #requests = new Set<ServerResponse | Http2Stream>()
+  readonly #streams = new Set<Http2Stream>()
+  /** The last unfinished response on each HTTP/1 connection. Any earlier ones finish before it. */
+  readonly #responses = new Map<Socket, ServerResponse | undefined>()
   #isDraining = false
   #isClosing = false
 
@@ -22,7 +23,7 @@ export class OwnPortServers {
   }
 
   get isBusy(): boolean {
-    return this.#requests.size > 0
+    return this.#streams.size > 0 || [...this.#responses.values()].some(Boolean)
   }
 
   setTracking(isTracking: boolean): void {
@@ -34,7 +35,10 @@ export class OwnPortServers {
   /** Starts responding with `Connection: close`. Idle connections stay open, because a request might be in flight. */
   drain(): void {
     this.#isDraining = true
-    for (const request of this.#requests) if ('shouldKeepAlive' in request) disableKeepAlive(request)
+    for (const response of this.#responses.values()) disableKeepAlive(response)
+    // Node.js has no public API for finding the servers that haven't had a request yet.
+    const handles = (process as { _getActiveHandles?(): object[] })._getActiveHandles?.() ?? []
+    for (const each of handles) if (isWebServer(each)) this.#addServer(each)
   }
 
   stopAccepting(): void {
@@ -59,28 +63,35 @@ export class OwnPortServers {
     this.#addServer(server)
     if (this.#isDraining) disableKeepAlive(response)
     const { req } = response
-    if (!isEventSourceRequest(req.method, req.headers) && !isSocketIOPoll(req)) addUntilClosed(this.#requests, response)
+    if (isEventSourceRequest(req.method, req.headers) || isSocketIOPoll(req)) return
+    if (!this.#responses.has(socket)) socket.once('close', () => this.#responses.delete(socket))
+    this.#responses.set(socket, response)
+    response.once('close', () => this.#responses.get(socket) === response && this.#responses.set(socket, undefined))
   }
 
   /** Finds HTTP/2 servers, whose streams have no diagnostics channel in Node.js 20. */
   readonly #onSocket = (message: unknown): void => {
-    const { server } = (message as { socket: { server?: WebServer } }).socket
-    if (!server || !('updateSettings' in server) || this.#servers.has(server)) return
-    this.#addServer(server)
-    server.on('stream', this.#onStream)
+    const { server } = (message as { socket: { server?: object } }).socket
+    if (server && 'updateSettings' in server) this.#addServer(server as Http2Server)
   }
 
   readonly #onStream = (stream: Http2Stream, headers: IncomingHttpHeaders): void => {
     if (stream.session !== undefined) addUntilClosed(this.#sessions, stream.session)
     // Defer closing, because the client may have sent more requests along with this one.
     if (this.#isClosing) setImmediate(() => stream.session?.close())
-    if (!isEventSourceRequest(headers[':method'], headers)) addUntilClosed(this.#requests, stream)
+    if (!isEventSourceRequest(headers[':method'], headers)) addUntilClosed(this.#streams, stream)
   }
 
   #addServer(server: WebServer): void {
+    if (this.#servers.has(server)) return
     addUntilClosed(this.#servers, server)
+    if ('updateSettings' in server) server.on('stream', this.#onStream)
     if (this.#isClosing) closePort(server)
   }
+}
+
+function isWebServer(handle: object): handle is WebServer {
+  return 'closeAllConnections' in handle || 'updateSettings' in handle
 }
 
 function addUntilClosed<T extends NodeJS.EventEmitter>(items: Set<T>, item: T): void {
@@ -89,9 +100,14 @@ function addUntilClosed<T extends NodeJS.EventEmitter>(items: Set<T>, item: T): 
 
 /**
  * Stops a server from accepting connections. Node.js has no public API for only that: `close()` would also truncate
- * large responses, and make the program's own `close()` call fail.
+ * large responses, and make the program's own `close()` call fail. An `unref()`ed server stays open, because that marks
+ * it as a helper that in-flight work may need.
  */
 function closePort(server: WebServer): void {
-  const handle = Reflect.get(server, '_handle') as { close(): void } | null | undefined
-  handle?.close()
+  const { _handle: handle, _unref: isHelper } = server as { _handle?: { close(): void } | null; _unref?: boolean }
+  if (!handle || isHelper === true) return
+  // The closed handle would make `address()` throw.
+  const address = server.address()
+  server.address = () => address
+  handle.close()
 }

@@ -97,6 +97,16 @@ function handleDisconnect(this: Worker): void {
   beginExit()
 }
 
+/**
+ * The `message` and `disconnect` listeners of `node:cluster` keep the event loop busy. Unlike `unref()`, this lets the
+ * program's own listeners do so, in case a handler is waiting for the primary.
+ */
+function releaseClusterChannel(): void {
+  const channel = process.channel as { unrefCounted?(): void } | null | undefined
+  channel?.unrefCounted?.()
+  channel?.unrefCounted?.()
+}
+
 function handleSignal(signal: NodeJS.Signals): void {
   beginExit()
   if (otherHandlers.onSignal(signal) || performance.now() < lastSignalAt + duplicateSignalMs) return
@@ -112,6 +122,8 @@ function beginExit(): void {
   process.on('uncaughtException', handleUncaught)
   // Ctrl-C also ends the other processes of a pipeline, which must not turn a log line into a crash.
   for (const stream of [process.stdout, process.stderr]) stream.on('error', () => undefined)
+  // It can end the primary of `node:cluster` too, and closing a port sends the primary a message.
+  getClusterWorker()?.on('error', () => undefined)
   servers.drain()
   for (const { registry } of targets) {
     registry.add({ hasWorkOutsideHandlers: () => servers.isBusy, abortWork: () => servers.closeIfIdle() })
@@ -139,8 +151,7 @@ async function stopAndExit(): Promise<void> {
   await runStep(new Set([...targets].map(({ options }) => options.afterStop)), (afterStop) => afterStop?.())
   await runStep(new Set([...targets].flatMap(({ registry }) => [...registry.queues])), (queue) => queue.close())
   await served
-  // The channel to the primary would keep the event loop from becoming empty.
-  if (getClusterWorker() !== undefined) process.channel?.unref()
+  if (getClusterWorker() !== undefined) releaseClusterChannel()
   await waitWhile(() => otherHandlers.isBusy, 'signal handlers', deadline)
   // Node.js prints warnings on the next tick, and `process.exit()` discards output that a pipe hasn't accepted yet.
   await new Promise((resolve) => setImmediate(resolve))

@@ -323,3 +323,12 @@ t.test("a function's result is checked like the option, and an app isn't mistake
   const open = new Telepathine(0, [], { server: () => createServer(), bind: '0.0.0.0', insecure: true })
   await t.rejects(open.start().ready(), { code: 'ERR_OPTION', message: /network/ })
 })
+
+t.test("the program's close() succeeds after a shutdown has closed the server", async (t) => {
+  const server = createServer()
+  let closes = 0
+  server.on('close', () => closes++)
+  await (await new Telepathine(0, [], { server }).start().ready()).stop({ grace: 1_000 })
+  await t.resolves(promisify(server.close.bind(server))())
+  t.equal(closes, 1)
+})

@@ -76,6 +76,34 @@ for (const [name, program] of Object.entries(programs)) {
   })
 }
 
+t.test('a server that has had no request is closed too, and keeps its address', async (t) => {
+  const extra = 'signaled().then(() => peer.stop()).then(() => log(server.address().address))'
+  const web = await serve(t, { extra, options: 'afterStop: undefined' })
+  web.signal()
+  t.strictSame(await web.outcome(), clean('127.0.0.1 closed 0'))
+})
+
+t.test('a job can still call an unref()ed server', async (t) => {
+  const extra = `
+    const callServer = () => fetch('http://127.0.0.1:' + server.address().port).then((response) => response.text())
+    await runJob(peer, () => stopping(peer).then(callServer).then(callServer).then(log))
+    server.unref()`
+  const web = await serve(t, { extra })
+  await text(await web.request('/'))
+  web.signal()
+  t.strictSame(await web.outcome(), clean('ok after closed 0'))
+})
+
+t.test("pipelined requests don't delay the exit once their client has gone", async (t) => {
+  const web = await serve(t)
+  const socket = connect(web.port, '127.0.0.1')
+  socket.write('GET /poll HTTP/1.1\r\nHost: a\r\n\r\n'.repeat(20))
+  await once(socket, 'data')
+  socket.destroy()
+  web.signal()
+  t.strictSame(await web.outcome(), clean('after closed 0'))
+})
+
 t.test('the port stays open during the drain', async (t) => {
   const web = await serve(t, { options: 'drainMS: 60_000', extra: "signaled().then(() => log('signal'))" })
   await text(await web.request('/'))

@@ -196,3 +196,24 @@ t.test("a cluster worker's channel doesn't delay its exit, and an expected disco
   const report = "process.on('disconnect', () => setImmediate(() => (log(peer.stopping.aborted), process.exit())))"
   t.strictSame(await run(t, clusterOf('worker.disconnect()', report)), clean('false 0'))
 })
+
+t.test("a cluster worker's handler can wait for the primary's response", async (t) => {
+  const ask = `signaled().then(() => peer.stop()).then(() => sleep(100)).then(() => {
+    process.send('question')
+    process.once('message', (text) => log(text))
+  })`
+  const respond = "worker.isSignaled ? setTimeout(() => worker.send('saved'), 100) : worker.process.kill()"
+  t.strictSame(await run(t, clusterOf(`${respond}; worker.isSignaled = true`, ask)), clean('done after closed saved 0'))
+})
+
+t.test("a cluster worker can close its server before it notices the primary's exit", async (t) => {
+  const extra = `
+    const server = (await import('node:http')).createServer()
+    await new Promise((resolve) => server.listen(0, '127.0.0.1', resolve))
+    const primary = process.ppid
+    process.nextTick(() => {
+      while (process.ppid === primary);
+      process.emit('SIGTERM')
+    })`
+  t.strictSame(await run(t, clusterOf('process.exit()', extra)), clean('done after closed 0'))
+})
