@@ -194,9 +194,7 @@ export class UserServer implements PortServer {
           // This is a repeated `close()` call. Don't forward it, because Node.js doesn't know about these connections
           // and would emit `close` immediately.
           server.once('close', done ?? (() => undefined))
-        } else if (this.#isClosedByPeer && !isListening()) {
-          if (typeof done === 'function') process.nextTick(done)
-        } else close.call(server, done)
+        } else close.call(server, this.#isClosedByPeer ? () => done?.() : done)
         return server
       },
       getConnections: (report) => {

@@ -43,7 +43,7 @@ export class OwnPortServers {
 
   stopAccepting(): void {
     this.#isClosing = true
-    for (const server of this.#servers) closePort(server)
+    for (const server of this.#servers) if (!isHelper(server)) closePort(server)
     for (const session of this.#sessions) session.close()
   }
 
@@ -53,7 +53,8 @@ export class OwnPortServers {
   }
 
   closeConnections(): void {
-    for (const server of this.#servers) if ('closeAllConnections' in server) server.closeAllConnections()
+    for (const server of this.#servers)
+      if (!isHelper(server) && 'closeAllConnections' in server) server.closeAllConnections()
     for (const session of this.#sessions) session.destroy()
   }
 
@@ -86,12 +87,16 @@ export class OwnPortServers {
     if (this.#servers.has(server)) return
     addUntilClosed(this.#servers, server)
     if ('updateSettings' in server) server.on('stream', this.#onStream)
-    if (this.#isClosing) closePort(server)
   }
 }
 
 function isWebServer(handle: object): handle is WebServer {
   return 'closeAllConnections' in handle || 'updateSettings' in handle
+}
+
+/** An `unref()`ed server stays open, because the program may need it until the exit. */
+function isHelper(server: WebServer): boolean {
+  return Reflect.get(server, '_unref') === true
 }
 
 function addUntilClosed<T extends NodeJS.EventEmitter>(items: Set<T>, item: T): void {
@@ -100,12 +105,11 @@ function addUntilClosed<T extends NodeJS.EventEmitter>(items: Set<T>, item: T): 
 
 /**
  * Stops a server from accepting connections. Node.js has no public API for only that: `close()` would also truncate
- * large responses, and make the program's own `close()` call fail. An `unref()`ed server stays open, because that marks
- * it as a helper that in-flight work may need.
+ * large responses, and make the program's own `close()` call fail.
  */
 function closePort(server: WebServer): void {
-  const { _handle: handle, _unref: isHelper } = server as { _handle?: { close(): void } | null; _unref?: boolean }
-  if (!handle || isHelper === true) return
+  const handle = Reflect.get(server, '_handle') as { close(): void } | null | undefined
+  if (!handle) return
   // The closed handle would make `address()` throw.
   const address = server.address()
   server.address = () => address

@@ -151,7 +151,7 @@ async function stopAndExit(): Promise<void> {
   await runStep(new Set([...targets].map(({ options }) => options.afterStop)), (afterStop) => afterStop?.())
   await runStep(new Set([...targets].flatMap(({ registry }) => [...registry.queues])), (queue) => queue.close())
   await served
-  if (getClusterWorker() !== undefined) releaseClusterChannel()
+  if (getClusterWorker()?.listenerCount('message') === 0) releaseClusterChannel()
   await waitWhile(() => otherHandlers.isBusy, 'signal handlers', deadline)
   // Node.js prints warnings on the next tick, and `process.exit()` discards output that a pipe hasn't accepted yet.
   await new Promise((resolve) => setImmediate(resolve))

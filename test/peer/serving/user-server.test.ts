@@ -326,9 +326,7 @@ t.test("a function's result is checked like the option, and an app isn't mistake
 
 t.test("the program's close() succeeds after a shutdown has closed the server", async (t) => {
   const server = createServer()
-  let closes = 0
-  server.on('close', () => closes++)
   await (await new Telepathine(0, [], { server }).start().ready()).stop({ grace: 1_000 })
   await t.resolves(promisify(server.close.bind(server))())
-  t.equal(closes, 1)
+  await t.resolves(once(server.close(), 'close'))
 })

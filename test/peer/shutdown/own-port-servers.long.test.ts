@@ -94,6 +94,15 @@ t.test('a job can still call an unref()ed server', async (t) => {
   t.strictSame(await web.outcome(), clean('ok after closed 0'))
 })
 
+t.test('an unref()ed server keeps its connections for afterStop', async (t) => {
+  const options = 'afterStop: () => sleep(10).then(() => log(sockets.map(({ destroyed }) => destroyed).join()))'
+  const extra = "const sockets = []; server.unref().on('connection', (socket) => sockets.push(socket))"
+  const web = await serve(t, { options, extra })
+  await text(await web.request('/', { agent: new Agent({ keepAlive: true }) }))
+  web.signal()
+  t.strictSame(await web.outcome(), clean('false closed 0'))
+})
+
 t.test("pipelined requests don't delay the exit once their client has gone", async (t) => {
   const web = await serve(t)
   const socket = connect(web.port, '127.0.0.1')

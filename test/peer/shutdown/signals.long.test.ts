@@ -208,8 +208,9 @@ t.test("a cluster worker's handler can wait for the primary's response", async (
 
 t.test("a cluster worker can close its server before it notices the primary's exit", async (t) => {
   const extra = `
-    const server = (await import('node:http')).createServer()
+    const server = (await import('node:http')).createServer((_, response) => response.end())
     await new Promise((resolve) => server.listen(0, '127.0.0.1', resolve))
+    await fetch('http://127.0.0.1:' + server.address().port)
     const primary = process.ppid
     process.nextTick(() => {
       while (process.ppid === primary);
