@@ -47,15 +47,19 @@ export class OwnPortServers {
     for (const session of this.#sessions) session.close()
   }
 
-  /** Called when a peer's grace period ends, because a later request on an idle connection couldn't use that peer. */
-  closeIfIdle(): void {
-    if (this.#isClosing && !this.isBusy) this.closeConnections()
+  /** A later request couldn't use the peer, so close idle connections, and ports that were opened in the meantime. */
+  onGraceEnd(): void {
+    if (!this.#isClosing) return
+    this.stopAccepting()
+    if (!this.isBusy) this.closeConnections()
   }
 
   closeConnections(): void {
     for (const server of this.#servers)
       if (!isHelper(server) && 'closeAllConnections' in server) server.closeAllConnections()
     for (const session of this.#sessions) session.destroy()
+    // A helper's connections stay open, but must not keep the event loop busy.
+    for (const socket of this.#responses.keys()) socket.unref?.()
   }
 
   readonly #onRequest = (message: unknown): void => {

@@ -126,7 +126,7 @@ function beginExit(): void {
   getClusterWorker()?.on('error', () => undefined)
   servers.drain()
   for (const { registry } of targets) {
-    registry.add({ hasWorkOutsideHandlers: () => servers.isBusy, abortWork: () => servers.closeIfIdle() })
+    registry.add({ hasWorkOutsideHandlers: () => servers.isBusy, abortWork: () => servers.onGraceEnd() })
     registry.stopping.addEventListener('abort', stopServersAfterDrain)
   }
   stopServersAfterDrain()

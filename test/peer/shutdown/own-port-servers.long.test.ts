@@ -94,13 +94,28 @@ t.test('a job can still call an unref()ed server', async (t) => {
   t.strictSame(await web.outcome(), clean('ok after closed 0'))
 })
 
-t.test('an unref()ed server keeps its connections for afterStop', async (t) => {
+t.test('an unref()ed server keeps its connections for afterStop, but they do not delay the exit', async (t) => {
   const options = 'afterStop: () => sleep(10).then(() => log(sockets.map(({ destroyed }) => destroyed).join()))'
-  const extra = "const sockets = []; server.unref().on('connection', (socket) => sockets.push(socket))"
+  const extra = `
+    const sockets = []
+    server.unref().on('connection', (socket) => sockets.push(socket)).keepAliveTimeout = 600_000
+    signaled()`
   const web = await serve(t, { options, extra })
   await text(await web.request('/', { agent: new Agent({ keepAlive: true }) }))
   web.signal()
   t.strictSame(await web.outcome(), clean('false closed 0'))
+})
+
+t.test('a server that a job opens during the grace period stays open until that period ends', async (t) => {
+  const extra = `
+    const late = createServer((_, response) => response.end('late'))
+    const callLate = () => fetch('http://127.0.0.1:' + late.address().port).then((response) => response.text())
+    const listen = () => once(late.listen(0, '127.0.0.1'), 'listening')
+    await runJob(peer, () => stopping(peer).then(listen).then(callLate).then(callLate).then(log))
+    signaled()`
+  const web = await serve(t, { extra })
+  web.signal()
+  t.strictSame(await web.outcome(), clean('late after closed 0'))
 })
 
 t.test("pipelined requests don't delay the exit once their client has gone", async (t) => {
