@@ -23,6 +23,8 @@ export const gateFiles: readonly string[] = [
   'search/switches',
   'runner/parts',
   'cluster/hostile',
+  'peer/shutdown/other-handlers',
+  'peer/shutdown/own-port-servers',
   'peer/shutdown/hooks',
   'peer/shutdown/peer-shutdown',
   'cluster/sealed',
