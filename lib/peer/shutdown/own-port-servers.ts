@@ -59,7 +59,7 @@ export class OwnPortServers {
       if (!isHelper(server) && 'closeAllConnections' in server) server.closeAllConnections()
     for (const session of this.#sessions) session.destroy()
     // A helper's connections stay open, but must not keep the event loop busy.
-    for (const socket of this.#responses.keys()) socket.unref?.()
+    for (const socket of this.#responses.keys()) if (isHelper(Reflect.get(socket, 'server'))) socket.unref()
   }
 
   readonly #onRequest = (message: unknown): void => {
@@ -99,8 +99,8 @@ function isWebServer(handle: object): handle is WebServer {
 }
 
 /** An `unref()`ed server stays open, because the program may need it until the exit. */
-function isHelper(server: WebServer): boolean {
-  return Reflect.get(server, '_unref') === true
+function isHelper(server: unknown): boolean {
+  return (server as { _unref?: boolean } | null)?._unref === true
 }
 
 function addUntilClosed<T extends NodeJS.EventEmitter>(items: Set<T>, item: T): void {

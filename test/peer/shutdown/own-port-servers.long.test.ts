@@ -4,6 +4,7 @@ import { Agent, get, type IncomingMessage, type RequestOptions } from 'node:http
 import { connect as connectHTTP2 } from 'node:http2'
 import { connect } from 'node:net'
 import { text } from 'node:stream/consumers'
+import { setTimeout as sleep } from 'node:timers/promises'
 import t, { type Test } from 'tap'
 import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { clean, outcomeOf, start } from './fixtures/signaled-program.js'
@@ -116,6 +117,26 @@ t.test('a server that a job opens during the grace period stays open until that 
   const web = await serve(t, { extra })
   web.signal()
   t.strictSame(await web.outcome(), clean('late after closed 0'))
+})
+
+t.test('a handler can wait for a connection that was upgraded after a request', async (t) => {
+  const extra = `
+    server.on('upgrade', (_, socket) => {
+      log('upgraded')
+      socket.once('data', () => (log('goodbye'), socket.destroy()))
+    })
+    signaled()`
+  const web = await serve(t, { extra })
+  const socket = connect(web.port, '127.0.0.1').on('error', () => undefined)
+  socket.write('GET / HTTP/1.1\r\nHost: a\r\n\r\n')
+  await once(socket, 'data')
+  socket.write('GET / HTTP/1.1\r\nHost: a\r\nConnection: upgrade\r\nUpgrade: chat\r\n\r\n')
+  await web.prints('upgraded')
+  web.signal()
+  await web.prints('closed')
+  await sleep(200) // Gives the process time to exit too early.
+  socket.write('bye')
+  t.strictSame(await web.outcome(), clean('upgraded after closed goodbye 0'))
 })
 
 t.test("pipelined requests don't delay the exit once their client has gone", async (t) => {
