@@ -40,10 +40,10 @@ export class PublishTracker {
   }
 
   /**
-   * Resolves when all events published so far have been sent, or after `publishTimeoutMs` with a warning. The optional
-   * `step` callback runs first, at the end of this event loop iteration.
+   * Resolves when all events published so far have been sent, or after `publishTimeoutMs` with a warning. The `step`
+   * callback runs first, at the end of this event loop iteration.
    */
-  add(step?: () => void): Promise<void> {
+  add(step: () => void): Promise<void> {
     const { clock, hasJoined } = this.#port
     if (this.#currentBatch === undefined) {
       const { promise, resolve } = deferred()
@@ -57,7 +57,7 @@ export class PublishTracker {
       })
       this.#currentBatch = { sent: awaited(clock, promise), steps }
     }
-    if (step !== undefined) this.#currentBatch.steps.push(step)
+    this.#currentBatch.steps.push(step)
     return this.#currentBatch.sent
   }
 

@@ -1,5 +1,5 @@
 import { invalidArgument } from '../common/arguments.js'
-import { decodeValue, encodeValue } from '../common/codec/values.js'
+import { decodeValue, encodeValue, toOwnedBytes } from '../common/codec/values.js'
 import { disposable } from '../common/disposable.js'
 import { checkNoExtraArguments } from '../common/extra-arguments.js'
 import { checkFunction } from '../common/options.js'
@@ -85,10 +85,10 @@ function createPubSub(port: PeerPort): PubSub {
       checkNoExtraArguments('publish(channel, message)', arguments, 2, 'send a single message, and await the result')
       checkChannel(channel)
       port.peer.say(channel, message, { newcomers: false })
-      const own = subscribers.find(channel)
-      if (own.length === 0) return tracker.add()
-      const copy = decodeValue(encodeValue(message, Infinity))
+      const encoded = toOwnedBytes(encodeValue(message, Infinity))
       return tracker.add(() => {
+        const own = subscribers.find(channel)
+        const copy = own.length > 0 ? decodeValue(encoded) : undefined
         for (const { active, handler } of own) if (active) handler(copy, channel)
       })
     },

@@ -67,6 +67,33 @@ t.test('a subscriber that unsubscribes, throws or enters an async context does n
   t.strictSame(seen, ['no', 1, 2, 'no', 1, 2])
 })
 
+t.test('a listener that subscribes again gets the messages in flight, also from its own process', async (t) => {
+  const { sim, a, b } = await cluster()
+  const seen = [a, b].map((peer) => {
+    const messages: unknown[] = []
+    const subscribeOnce = () => {
+      const unsubscribe = pubsub(peer).subscribe('c', (message) => {
+        messages.push(message)
+        unsubscribe()
+        subscribeOnce()
+      })
+    }
+    subscribeOnce()
+    return messages
+  })
+  const sent = [1, 2, 3].map((message) => pubsub(a).publish('c', message))
+  await Promise.all([...sent, sim.run(1_000)])
+  for (const messages of seen) t.strictSame(messages, [1, 2, 3])
+})
+
+t.test('a message reaches a listener that subscribes between publish() and its delivery', async (t) => {
+  const { sim, a, b } = await cluster()
+  const sent = pubsub(a).publish('c', 1)
+  const seen = [a, b].map((peer) => messagesOf(peer, 'c'))
+  await Promise.all([sent, sim.run(1_000)])
+  t.strictSame(seen, [[1], [1]])
+})
+
 t.test('a message is not delivered to any subscriber if publish() rejects', async (t) => {
   const { sim, a } = await cluster()
   const own = messagesOf(a, 'c')
