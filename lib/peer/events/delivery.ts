@@ -7,6 +7,7 @@ import type { Gossip } from '../../gossip/gossip.js'
 import { parseAddress } from '../../net/address/address.js'
 import { Beliefs } from '../beliefs.js'
 import type { Announcer } from './emitter.js'
+import { type EncodedItem, toEncodedItem } from './encoded-item.js'
 import type { PeerLifecycle } from '../lifecycle.js'
 import { userKey } from '../names.js'
 import { type ClusterState, undecodable } from '../state.js'
@@ -41,9 +42,11 @@ export class Delivery {
   readonly hearHandlers = new Topics<Handler>()
   /** Handlers registered with `know`, called with `(peer, value, key, expiresAt)`. */
   readonly knowHandlers = new Topics<Handler>()
+  /** The open `listen()` streams. */
+  readonly eventStreams = new Topics<(item: EncodedItem) => void>()
+  /** The open `watch()` streams. */
+  readonly keyStreams = new Topics<(item: EncodedItem) => void>()
   readonly beliefs: Beliefs
-  /** While a handler is being called, the size of its key or event name plus that of the encoded value. */
-  currentBytes = 0
   readonly #deps: DeliveryDeps
   /**
    * Expirations of local keys that couldn't be delivered because the peer was shutting down. They are delivered first
@@ -65,7 +68,7 @@ export class Delivery {
       onAdopted: (handlers, peer, key, value, deadline) => {
         const decoded = state.decode(peer, value, stampBytes)
         if (decoded === undecodable) return
-        this.#callHandlers(handlers, key, [peer, decoded, key, state.toUnixTime(deadline)], value.length)
+        this.#callHandlers(handlers, key, [peer, decoded, key, state.toUnixTime(deadline)])
       },
       onError: (error) => deps.announcer.report(error),
     })
@@ -101,20 +104,22 @@ export class Delivery {
 
   #hasNoKeyHandler(): boolean {
     const { announcer } = this.#deps
-    return this.knowHandlers.isEmpty && this.beliefs.isEmpty && !announcer.isHeard('set') && !announcer.isWanted('set')
+    const hasNoSubscriber = this.knowHandlers.isEmpty && this.keyStreams.isEmpty && this.beliefs.isEmpty
+    return hasNoSubscriber && !announcer.isHeard('set') && !announcer.isWanted('set')
   }
 
-  /** Notifies `know` handlers and `set` listeners that another peer has set a key. */
-  emitSet(
-    peer: string,
-    key: string,
-    value: unknown,
-    expiresAt: number | undefined,
-    valueBytes = 0,
-    knowHandlers = this.knowHandlers.find(key),
-  ): void {
-    const { announcer } = this.#deps
-    this.#callHandlers(knowHandlers, key, [peer, value, key, expiresAt], valueBytes)
+  /** Notifies streams, `know` handlers and `set` listeners that another peer has set a key. */
+  emitSet(peer: string, key: string, encoded: Uint8Array, deadline: number | undefined, start = 0): void {
+    const { announcer, state } = this.#deps
+    const expiresAt = state.toUnixTime(deadline)
+    let item: EncodedItem | undefined
+    for (const { handler } of this.keyStreams.find(key))
+      handler((item ??= toEncodedItem(peer, key, encoded.subarray(start), expiresAt)))
+    const knowHandlers = this.knowHandlers.find(key)
+    if (knowHandlers.length === 0 && !announcer.isHeard('set') && !announcer.isWanted('set', key)) return
+    const value = state.decode(peer, encoded, start)
+    if (value === undecodable) return
+    this.#callHandlers(knowHandlers, key, [peer, value, key, expiresAt])
     announcer.announce('set', peer, key, value, expiresAt)
     announcer.announceIn('set', key, peer, value, expiresAt)
   }
@@ -193,23 +198,20 @@ export class Delivery {
   }
 
   #deliverSet(peer: string, key: string, value: Uint8Array, deadline: number | undefined): void {
-    const { announcer, state, stamps } = this.#deps
-    stamps.observe(value)
+    this.#deps.stamps.observe(value)
     this.beliefs.onRemoteSet(peer, key, value, deadline)
-    const knowHandlers = this.knowHandlers.find(key)
-    if (knowHandlers.length === 0 && !announcer.isHeard('set') && !announcer.isWanted('set', key)) return
-    const decoded = state.decode(peer, value, stampBytes)
-    if (decoded !== undecodable)
-      this.emitSet(peer, key, decoded, state.toUnixTime(deadline), value.length, knowHandlers)
+    this.emitSet(peer, key, value, deadline, stampBytes)
   }
 
   #deliverEvent(peer: string, event: string, value: Uint8Array): void {
     const { announcer, state } = this.#deps
+    let item: EncodedItem | undefined
+    for (const { handler } of this.eventStreams.find(event)) handler((item ??= toEncodedItem(peer, event, value)))
     const handlers = this.hearHandlers.find(event)
     if (handlers.length === 0 && !announcer.isWanted('say')) return
     const data = state.decode(peer, value, 0)
     if (data === undecodable) return
-    this.#callHandlers(handlers, event, [data, peer, event], value.length)
+    this.#callHandlers(handlers, event, [data, peer, event])
     announcer.announceIn('say', event, data, peer)
   }
 
@@ -229,18 +231,8 @@ export class Delivery {
     announcer.announceIn('peer', 'new', { name, address, port, incarnation, metadata })
   }
 
-  #callHandlers(
-    subscriptions: readonly Subscription<Handler>[],
-    name: string,
-    values: readonly unknown[],
-    valueBytes: number,
-  ): void {
-    const { announcer } = this.#deps
-    for (const { active, handler } of subscriptions) {
-      if (!active) continue
-      this.currentBytes = name.length + valueBytes
-      announcer.call(handler, name, values)
-    }
+  #callHandlers(subscriptions: readonly Subscription<Handler>[], name: string, values: readonly unknown[]): void {
+    for (const { active, handler } of subscriptions) if (active) this.#deps.announcer.call(handler, name, values)
   }
 }
 

@@ -1,24 +1,30 @@
 import t from 'tap'
 import { setImmediate as nextTurn } from 'node:timers/promises'
+import { isDeepStrictEqual } from 'node:util'
 import { systemClock } from '../../../lib/common/time/clock.js'
 import type { Telepathine } from '../../../lib/index.js'
+import type { EncodedItem } from '../../../lib/peer/events/encoded-item.js'
 import { Stream, type StreamOptions } from '../../../lib/peer/events/stream.js'
 import { Simulation } from '../../../simulation/index.js'
+import { collectGarbage } from '../../fixtures/garbage.js'
 
 const megabyte = 1 << 20
 const range = (length: number) => Array.from({ length }, (_, i) => i)
 
 function streamOf(options: StreamOptions = {}) {
-  let push: ((item: number, bytes: number) => void) | undefined
+  let push: ((item: EncodedItem) => void) | undefined
   let closed = 0
-  const stream = new Stream<number>(options, systemClock, (to) => {
+  const subscribe = (to: typeof push) => {
     push = to
     return () => {
       push = undefined
       closed++
     }
-  })
-  return { stream, push: (item: number, bytes = 1) => push?.(item, bytes), closed: () => closed }
+  }
+  const stream = new Stream(options, systemClock, subscribe, ({ name }) => (name === 'NaN' ? undefined : Number(name)))
+  const pushNumber = (item: number, bytes = 1) =>
+    push?.({ from: 'a', name: String(item), latin1: 'x'.repeat(bytes), expiresAt: undefined })
+  return { stream, push: pushNumber, closed: () => closed }
 }
 
 /** Reads a stream to its end, and returns its items and any error. */
@@ -70,29 +76,16 @@ t.test('a reader that falls 64 MB behind gets the buffered items and then ERR_OV
     if (item < 100) await stream.next()
   }
   const { items, error } = await readAll(stream)
-  t.strictSame(items, range(165).slice(100))
-  t.match(error, { code: 'ERR_OVERLOAD', message: /64 MB behind \(65 items\).*buffer option/ })
+  t.strictSame(items, range(164).slice(100))
+  t.match(error, { code: 'ERR_OVERLOAD', message: /64 MB behind \(64 items\).*buffer option/ })
   t.strictSame([closed(), stream.missed, (await stream.next()).done], [1, 0, true])
 })
 
-t.test('the limit applies to the memory of decoded values, which can far exceed their encoded size', async (t) => {
-  const circular: unknown[] = []
-  circular.push(circular, circular)
-  const objects = range(100_000).map(() => ({}))
-  for (const data of [objects, new Set(objects), new Map(objects.entries()), circular]) {
-    const { stream, push } = streamOf()
-    for (const _ of range(12)) push({ data } as never, 100_000)
-    await nextTurn()
-    t.match((await readAll(stream)).error, { code: 'ERR_OVERLOAD' })
-  }
-})
-
-t.test('an array of numbers counts only once toward the limit', async (t) => {
+t.test('a malformed item is skipped', async (t) => {
   const { stream, push } = streamOf()
-  const data = range(100_000).map((i) => i + 0.5)
-  for (const _ of range(60)) push({ data } as never, 9 * data.length)
-  await nextTurn()
-  t.equal(stream.hasEnded, false)
+  for (const item of [1, NaN, 3]) push(item)
+  stream.end()
+  t.strictSame(await readAll(stream), { items: [1, 3] })
 })
 
 t.test('a stream that ends before its reader is found to be too slow closes once, without an error', async (t) => {
@@ -121,6 +114,14 @@ const sources: Record<
   'map.watch()': [(peer) => peer.map('m').watch(), (peer, key, value) => peer.map('m').set(key, value)],
 }
 
+async function usedMemory(): Promise<number> {
+  await collectGarbage()
+  const { heapUsed, arrayBuffers } = process.memoryUsage()
+  return heapUsed + arrayBuffers
+}
+
+const valueOf = (item: any) => item.data ?? item.value
+
 for (const [name, [open, send]] of Object.entries(sources)) {
   t.test(`${name} drops nothing from a burst`, async (t) => {
     const sim = new Simulation({ peers: 2, seed: 1 })
@@ -132,6 +133,35 @@ for (const [name, [open, send]] of Object.entries(sources)) {
     await receiver.stop()
     const { items, error } = await reading
     t.strictSame([items.length, error], [3_000, undefined])
+  })
+
+  t.test(`${name} buffers little more than the encoded bytes, once for all streams`, async (t) => {
+    const sim = new Simulation({ peers: 2, seed: 1 })
+    const [sender, receiver] = sim.peers as [Telepathine, Telepathine]
+    await sim.run(2_000)
+    const streams = range(40).map(() => open(receiver))
+    // About 1 kB when encoded, but 400 kB when decoded, because V8 stores integer keys in an array.
+    const value = range(100).map(() => ({ 200: 5, 404: 1, 500: 0 }))
+    const before = await usedMemory()
+    for (const i of range(500)) send(sender, `key ${i}`, value)
+    await sim.run(2_000)
+    t.ok((await usedMemory()) - before < 16 * megabyte)
+    await receiver.stop()
+    let count = 0
+    for await (const item of streams[0]!) count += Number(isDeepStrictEqual(valueOf(item), value))
+    t.equal(count, 500)
+  })
+
+  t.test(`${name} gives each reader its own copy of a value`, async (t) => {
+    const sim = new Simulation({ peers: 2, seed: 1 })
+    const [sender, receiver] = sim.peers as [Telepathine, Telepathine]
+    await sim.run(2_000)
+    const [first, second] = [open(receiver), open(receiver)]
+    const bytes = Buffer.from(range(256))
+    send(sender, 'key', bytes)
+    await sim.run(2_000)
+    valueOf((await first.next()).value).fill(0)
+    t.strictSame(valueOf((await second.next()).value), bytes)
   })
 
   t.test(`${name} stops buffering at 64 MB if nobody reads it`, async (t) => {
