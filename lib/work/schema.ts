@@ -24,7 +24,7 @@ export type InputOf<S, Part, Name, Plain = unknown> = IfDeclared<
 export type ReturnOf<S, Part, Name> =
   NonNullable<ValueIn<S, Part, Name>> extends (...input: never) => infer Returned ? Awaited<Returned> : never
 
-/** The result type of a service or job. A stream's result is its last value, or `undefined` if it yields nothing. */
+/** The result type of a service or job. A stream's result is one of its values, or `undefined` if it has none. */
 export type ResultOf<S, Part, Name, Plain = unknown> = IfDeclared<
   S,
   Part,

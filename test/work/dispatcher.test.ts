@@ -708,8 +708,8 @@ t.test("a stream yields all values in order, followed by the handler's return va
   t.strictSame(await crew.value(all('sync', 0)), [1, 2])
   const [large, small, text] = (await crew.value(all('large', 0))) as [Buffer, string, string]
   t.strictSame([large.length, large[199_999], small, text.length], [200_000, 1, 'small', 90_000])
-  t.equal(await crew.value(crew.work(0).request('count', 5)), 'the end', 'a request gets the last value')
-  t.strictSame(await crew.value(crew.work(0).request('sync')), 2)
+  t.equal(await crew.value(crew.work(0).request('count', 5)), 'the end', 'a request gets the return value')
+  t.strictSame(await crew.value(crew.work(0).request('emit', 3)), { i: 2 })
   const callers = Array.from({ length: 20 }, () => all('count', 50))
   for (const values of await crew.value(Promise.all(callers))) t.equal(values.length, 51)
 })

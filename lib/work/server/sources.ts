@@ -21,6 +21,8 @@ export interface ValueSource {
    * be progress messages.
    */
   dataChunks: number
+  /** How many values the source has produced. Both counts are reset if it returns a result. */
+  valueCount: number
   next(): ReadResult | Promise<ReadResult>
   close(): unknown
 }
@@ -41,17 +43,18 @@ interface ReadResult {
 /** Wraps a generator, stream or async iterable that a handler returned. Returns undefined for any other value. */
 export function toValueSource(value: unknown): ValueSource | undefined {
   if (typeof value !== 'object' || value === null) return undefined
+  const counts = { dataChunks: 0, valueCount: 0 }
   // Use a reader, because calling `return` on a stream's iterator waits for the pending read, which might never finish.
   if (Symbol.asyncIterator in value && value instanceof ReadableStream) {
     const reader = value.getReader()
-    return { isReadable: true, dataChunks: 0, next: () => reader.read(), close: () => reader.cancel() }
+    return { isReadable: true, ...counts, next: () => reader.read(), close: () => reader.cancel() }
   }
   const iterator = getIterator(value)
   if (iterator === undefined) return undefined
   const next = (): ReadResult | Promise<ReadResult> => iterator.next()
-  if (!isReadable(value)) return { isReadable: false, dataChunks: 0, next, close: () => iterator.return?.() }
+  if (!isReadable(value)) return { isReadable: false, ...counts, next, close: () => iterator.return?.() }
   // A stream that was never read has no error listener, so an error in `destroy` would crash the process.
-  return { isReadable: true, dataChunks: 0, next, close: () => value.on('error', ignore).destroy() }
+  return { isReadable: true, ...counts, next, close: () => value.on('error', ignore).destroy() }
 }
 
 function getIterator(value: object): Iterator<unknown> | AsyncIterator<unknown> | undefined {
@@ -87,9 +90,10 @@ export async function emitSourceValues(call: ValueSink, source: ValueSource, tim
           })
       read = undefined
       // A generator's return value is its result, whatever it has yielded.
-      if (done === true && value !== undefined) source.dataChunks = 0
+      if (done === true && value !== undefined) source.dataChunks = source.valueCount = 0
       if (done === true) return call.seal === undefined ? value : call.seal(value)
       if (isBytes(value) || (source.isReadable && typeof value === 'string')) source.dataChunks++
+      source.valueCount++
       await call.emit(value)
     }
   } catch (error) {
@@ -108,14 +112,15 @@ function isBytes(chunk: unknown): boolean {
 }
 
 /**
- * Checks that the last value from a source can serve as a handler's only result.
+ * Checks that a source without a return value has produced at most one value, which becomes the result.
  *
- * @throws TelepathineError `ERR_VALUE` if that value is only the end of a stream's bytes or text
+ * @throws TelepathineError `ERR_VALUE` if the last value would be only part of the result
  */
-export function checkSingleResult({ dataChunks }: ValueSource, service: string): void {
-  if (dataChunks <= 1) return
-  const problem = `${JSON.stringify(service)} produced ${dataChunks} chunks where one result is expected`
-  throw new TelepathineError('ERR_VALUE', `${problem}: return the entire contents, or call it with stream()`)
+export function checkSingleResult(count: number, service: string): void {
+  if (count <= 1) return
+  const problem = `${JSON.stringify(service)} produced ${count} values where one result is expected`
+  const remedy = 'return them as one value, such as an array, end a progress generator with return, or use stream()'
+  throw new TelepathineError('ERR_VALUE', `${problem}: ${remedy}`)
 }
 
 function ignore(): void {}

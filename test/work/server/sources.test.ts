@@ -17,16 +17,22 @@ const whole = {
     return 'last'
   },
   oneChunk: () => Readable.from(['last']),
+  *oneValue() {
+    yield 'last'
+  },
+}
+const several = {
   objects: () => Readable.from([{ percent: 50 }, 'last']),
   *generator() {
     yield* ['first', 'last']
   },
+  iterable: () => ({ [Symbol.asyncIterator]: () => Readable.from(['first', 'last'])[Symbol.asyncIterator]() }),
 }
 
 async function serving() {
   const { crew } = await queuedCrew(2)
   const runs: string[] = []
-  const handler = (name: string): unknown => (runs.push(name), { ...partial, ...whole }[name]?.())
+  const handler = (name: string): unknown => (runs.push(name), { ...partial, ...whole, ...several }[name]?.())
   crew.work(1).serve('read', handler, { durable: true })
   await crew.sim.run(100)
   const work = crew.work(0)
@@ -38,7 +44,7 @@ t.test('a request or job fails instead of returning the last chunk of a stream o
   const error = {
     code: 'ERR_HANDLER',
     maybeExecuted: true,
-    message: /"read" produced 2 chunks.*stream\(\)/,
+    message: /"read" produced 2 values.*stream\(\)/,
   }
   for (const name of Object.keys(partial)) {
     t.match(await crew.error(work.request('read', name)), error, name)
@@ -51,6 +57,16 @@ t.test('the last value is the result if it is complete by itself', async (t) => 
   const { crew, work, job } = await serving()
   for (const name of Object.keys(whole))
     t.strictSame(await crew.value(Promise.all([work.request('read', name), job(name)])), ['last', 'last'], name)
+})
+
+t.test("several values without a return value fail a request or gather, but are a job's progress", async (t) => {
+  const { crew, work, job } = await serving()
+  const error = { code: 'ERR_HANDLER', message: /"read" produced 2 values.*return.*stream\(\)/ }
+  for (const name of Object.keys(several)) {
+    t.match(await crew.error(work.request('read', name)), error, name)
+    t.match([...(await crew.value(work.gather('read', name).result())).errors.values()], [error], name)
+    t.equal(await crew.value(job(name)), 'last', name)
+  }
 })
 
 t.test('stream() and push() accept a stream of several chunks', async (t) => {
