@@ -1,4 +1,4 @@
-import type { TelepathineError } from '../../common/errors.js'
+import { TelepathineError } from '../../common/errors.js'
 import { shortErrorMessage } from '../../peer/health/problems.js'
 import type { PeerPort } from '../../peer/port.js'
 import type { IncomingCall } from './incoming.js'
@@ -28,26 +28,34 @@ export class PushFailureReporter {
     const fix = code === 'ERR_TIMEOUT' ? 'raise its timeout' : getGraceRemedy(this.#port)
     const remedy = `${fix}, or use enqueue()`
     const subject = `${service.name} ${hasStarted ? 'aborted' : 'dropped'}`
-    this.#port.reporter.report({ code, subject, cause, remedy, lossKind: 'pushes' })
+    // A running handler gets the abort signal and may still finish, so its push is lost only if it throws.
+    const isHandled =
+      !hasStarted && !this.#isStopping && this.#port.announcer.announce('error', new TelepathineError(code, cause))
+    this.#port.reporter.report({ code, subject, cause, remedy, lossKind: 'pushes', isHandled })
   }
 
-  reportHandlerError({ service, session, signal }: IncomingCall, thrown: unknown): void {
-    // `reportLost` has already reported an aborted push.
-    if (signal.aborted) return
+  reportHandlerError(push: IncomingCall, thrown: unknown): void {
+    const { service, session, signal } = push
+    // A worker app's listener needn't respond to a push, so its abort isn't a loss.
+    if (signal.aborted && (this.#isStopping || this.#port.shutdown.unconfirmableWork.has(push))) return
     const name = JSON.stringify(service.name)
     const isInvalid = isInvalidInput(thrown)
     const fix = isInvalid ? 'fix the sender' : 'catch errors in the handler'
-    this.#port.reporter.report({
-      code: isInvalid ? 'ERR_VALUE' : 'ERR_HANDLER',
-      lossKind: 'pushes',
-      // Don't print a process warning, because the error came from the application's own code.
-      isHandled: true,
-      subject: service.name,
-      cause: isInvalid
-        ? `${name} rejected the input of a push from ${session.name}`
-        : `the handler of ${name} threw for a push from ${session.name}`,
-      detail: shortErrorMessage(thrown),
-      remedy: `a push is not repeated: ${fix}, or use request() or enqueue()`,
-    })
+    const code = isInvalid ? 'ERR_VALUE' : 'ERR_HANDLER'
+    const cause = isInvalid
+      ? `${name} rejected the input of a push from ${session.name}`
+      : `the handler of ${name} threw for a push from ${session.name}`
+    const detail = shortErrorMessage(thrown)
+    const error = new TelepathineError(code, `${cause}: ${detail}`, { cause: thrown })
+    const isHandled = this.#port.announcer.announce('error', error)
+    // `reportLost` has already logged and counted an aborted push.
+    if (signal.aborted) return
+    const remedy = `a push is not repeated: ${fix}, or use request() or enqueue()`
+    this.#port.reporter.report({ code, subject: service.name, cause, detail, remedy, lossKind: 'pushes', isHandled })
+  }
+
+  /** `stop()` reports the pushes that it cuts short. */
+  get #isStopping(): boolean {
+    return !this.#port.isRunning || this.#port.shutdown.losses !== undefined
   }
 }
