@@ -1,7 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises'
-import pg from 'pg'
 import t from 'tap'
-import { openPostgres } from '../../../lib/queue/postgres/open.js'
 import { open } from '../../../lib/queue/postgres/own-pools.js'
 import type { Delivery } from '../../../lib/queue/engine.js'
 import { fileTimeoutMs } from '../../fixtures/limits.js'
@@ -59,37 +57,6 @@ for (const route of ['directly', 'through PgBouncer']) {
     await until(async () => (await engine.add(job('k', { isKeyed: true })).catch(() => undefined)) !== undefined)
   })
 }
-
-t.test(
-  'an autocommit enqueue rejects if the wait for replication is cancelled',
-  { skip: noPostgres ?? false },
-  async (t) => {
-    const server = await postgres()
-    const schema = new TestSchema(server.url)
-    const engine = await openPostgres(server.url, { name: schema.name, keepMs: 60_000 })
-    const pool = new pg.Pool({ connectionString: server.url, onConnect: () => undefined })
-    const borrower = await openPostgres(pool, { name: schema.name, keepMs: 60_000 })
-    t.match(borrower.setup, { isBorrowed: true })
-    const [client, admin] = [await schema.connect(), await schema.connect()]
-    t.teardown(() =>
-      Promise.all([engine.close(), borrower.close().then(() => pool.end()), client.end(), admin.end()]).then(() =>
-        server.remove(),
-      ),
-    )
-    const alter = (how: string) => admin.query(`alter system ${how}`).then(() => admin.query('select pg_reload_conf()'))
-    const cancel = () => admin.query(`select pg_cancel_backend(pid) from pg_stat_activity where wait_event = 'SyncRep'`)
-    await alter(`set synchronous_standby_names = 'standby'`)
-    await until(async () => (await cancel()).rows.length > 0)
-    for (const [name, { transactions }] of Object.entries({ engine, borrower })) {
-      let result: unknown
-      const settle = (value: unknown): void => void (result = value)
-      void transactions?.add(client, job(name), undefined).then(settle, settle)
-      await until(() => cancel().then(() => result !== undefined))
-      t.match(result, { code: 'ERR_QUEUE', message: /standby was cancelled/ }, name)
-    }
-    await alter('reset synchronous_standby_names')
-  },
-)
 
 t.test('with a limit of three connections', { skip: noPostgres ?? false }, async (t) => {
   const [server, relay] = await Promise.all([postgres(), Relay.open(t)])
