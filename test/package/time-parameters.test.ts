@@ -14,7 +14,7 @@ import { Agent, Mapper } from '../../lib/nanite/index.js'
 import { getPeerPort } from '../../lib/peer/port.js'
 import { Servent } from '../../lib/servent/index.js'
 import { sessionStore } from '../../lib/store-adapters/index.js'
-import { Dispatcher, openQueue } from '../../lib/work/index.js'
+import { type Call, Dispatcher, openQueue } from '../../lib/work/index.js'
 import { Simulation } from '../../simulation/index.js'
 import { seeded } from '../fixtures/long.js'
 import { captureWarnings } from '../fixtures/warnings.js'
@@ -138,6 +138,22 @@ const parameters: Readonly<Record<string, Parameter>> = {
   }),
   ...each('EnqueueOptions', ['backoff'], 'ms', ({ work }, options) => work.enqueue('run', 1, options)),
   ...each('EnqueueOptions', ['expiresAt'], 'timestamp', ({ work }, options) => work.enqueue('run', 1, options)),
+  'Call.retryAfter': timed('ms', async ({ work }, ms) => {
+    let invalid: unknown
+    const failOnce = (_: unknown, call: Call): void => {
+      if (call.attempt > 1) return
+      try {
+        call.retryAfter(ms)
+      } catch (error) {
+        invalid = error
+      }
+      throw new Error('status 429')
+    }
+    const name = `retried ${typeof ms} ${ms}`
+    work.serve(name, failOnce, { durable: true })
+    const outcome = work.outcome(await work.enqueue(name, 1, { backoff: 1 }), { timeout: Infinity })
+    return ends(outcome.then(() => invalid && Promise.reject(invalid)))
+  }),
   'OutcomeOptions.timeout': timed('ms', async ({ work }, timeout) => {
     return ends(work.outcome(await work.enqueue('hang'), { timeout }))
   }),

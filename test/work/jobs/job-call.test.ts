@@ -32,6 +32,12 @@ t.test('retryAfter throws for anything but a number, so the backoff applies', as
   }
 })
 
+t.test('retryAfter throws for a timestamp, so the backoff applies', async (t) => {
+  const { job, delayMs } = await failOnce(failAfter(1_800_000_000_000))
+  t.match(job?.error?.cause, { code: 'ERR_OPTION', message: /got 1800000000000, which looks like a timestamp/ })
+  t.ok(delayMs >= 30_000 && delayMs <= 60_000)
+})
+
 t.test('retryAfter applies if the attempt times out', async (t) => {
   const hang = (call: Call): unknown => (call.retryAfter(7_000), forEver())
   t.equal((await failOnce(hang, { timeout: 500 })).delayMs, 7_500)
