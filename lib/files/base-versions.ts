@@ -43,8 +43,12 @@ export class BaseVersions {
   /** The last synced versions of restricted copies, by hash. Each is kept as long as its file's journal entry. */
   readonly #restrictedCopies = new Map<string, FileVersion>()
 
+  /** The number of names whose last version is a deletion. */
+  deletionCount = 0
+
   private constructor(journal: SyncJournal<JournalEntry>) {
     this.journal = journal
+    for (const { deletedAt } of journal.entries.values()) if (deletedAt !== undefined) this.deletionCount++
     for (const name of this.names) this.#indexIfRestricted(this.get(name))
   }
 
@@ -95,6 +99,7 @@ export class BaseVersions {
   /** Stores a version, or removes the file's entry if `base` is undefined. Never rejects. */
   async set(name: string, base: BaseVersion | undefined): Promise<void> {
     const old = this.get(name)
+    this.deletionCount += Number(base?.hash === '') - Number(old?.hash === '')
     if (old && base?.hash !== '') this.#restrictedCopies.delete(old.hash || (old.replaced ?? ''))
     this.#indexIfRestricted(base)
     if (!base) return this.journal.set(name, undefined)

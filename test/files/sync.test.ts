@@ -26,6 +26,8 @@ import { emptyFolder, filesOf, swap, trashed } from './fixtures/disk.js'
 import { Peers, type LocalPeer } from './fixtures/peers.js'
 import { isWindows } from '../fixtures/platform.js'
 
+const dayMs = 24 * 3_600_000
+
 interface Side {
   name: string
   peer: LocalPeer
@@ -305,7 +307,7 @@ long(`syncs with release ${previousRelease.version} and preserves the executable
   await allHave(sides, { marker: 'c' })
 })
 
-t.test('a deletion record expires after one day by default', async (t) => {
+t.test('a deletion record expires after 30 days by default', async (t) => {
   const peers = new Peers()
   const [a, b] = [await side(t, peers, 'a'), await side(t, peers, 'b')]
   writeFileSync(join(a.folder, 'x'), 'x')
@@ -317,7 +319,40 @@ t.test('a deletion record expires after one day by default', async (t) => {
   t.match(record?.value, { deleted: true })
   const { time } = a.peer.get('file:x') as { time: number }
   t.ok(time >= before && time <= Date.now())
-  t.equal(record?.expiresAt, time + 24 * 3_600_000)
+  t.equal(record?.expiresAt, time + 30 * dayMs)
+})
+
+t.test('a file stays deleted if a peer that has it returns after three weeks', async (t) => {
+  const peers = new Peers()
+  const [a, b] = [await side(t, peers, 'a'), await side(t, peers, 'b')]
+  for (const name of ['x', 'kept']) writeFileSync(join(a.folder, name), name)
+  await allHave([a, b], { x: 'x', kept: 'kept' })
+  await b.sync.close()
+  await rm(join(a.folder, 'x'))
+  await until(() => a.peer.own.get('file:x')?.expiresAt !== undefined)
+  await a.sync.close()
+  const clock = useFakeTimers({ toFake: ['Date'], now: Date.now() + 21 * dayMs, shouldAdvanceTime: true })
+  t.teardown(() => clock.restore())
+  const later = new Peers()
+  const sides = [await begin(t, later, 'a', a.folder), await begin(t, later, 'b', b.folder)]
+  await allHave(sides, { kept: 'kept' })
+})
+
+t.test('deletions beyond the budget last one day, and those of a restarted peer count toward it', async (t) => {
+  const peers = new Peers()
+  peers.config.maxStateBytes = 2 * 4_096
+  let a = await side(t, peers, 'a', (folder) => writeFileSync(join(folder, 'kept'), ''))
+  const days: number[] = []
+  for (const name of ['x', 'y', 'z']) {
+    writeFileSync(join(a.folder, name), name)
+    await until(() => a.shared.includes(name))
+    await rm(join(a.folder, name))
+    await until(() => a.peer.own.get(`file:${name}`)?.expiresAt !== undefined)
+    days.push(Math.round((a.peer.own.get(`file:${name}`)!.expiresAt! - Date.now()) / dayMs))
+    await a.sync.close()
+    a = await begin(t, peers, 'a', a.folder)
+  }
+  t.strictSame(days, [30, 30, 1])
 })
 
 t.test("a peer whose synced directory disappears doesn't delete files on other peers", async (t) => {
