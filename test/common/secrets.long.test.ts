@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import t from 'tap'
 import { fileTimeoutMs } from '../fixtures/limits.js'
-import { firstSeed, rejectingServer, secretsFor, stubLookups } from '../fixtures/secrets.js'
+import { firstSeed, giveSecrets, rejectingServer, secretsFor, stubLookups } from '../fixtures/secrets.js'
 
 t.setTimeout(fileTimeoutMs)
 
@@ -33,4 +33,9 @@ t.test('no argument or option reveals a secret with real sockets and files', asy
   for (const option of ['create.Telepathine#0.http.token', 'create.NCServer#0.socketdir']) {
     t.ok(tried.includes(option), option)
   }
+})
+
+t.test('no argument or option reveals a secret that the process was given, whatever its shape', async (t) => {
+  const secrets = await giveSecrets()
+  t.same((await misplace({ ...simulatedSubjects, ...realSubjects }, secrets)).leaks, [])
 })

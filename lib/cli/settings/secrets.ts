@@ -36,9 +36,6 @@ function registerPossibleSecret(text: string): void {
   if (shown === text) return
   registerSecret(text, shown)
   registerSecretsInHost(text)
-  // Also register the JSON-escaped form, because some error messages quote values as JSON.
-  const escaped = JSON.stringify(text).slice(1, -1)
-  if (escaped !== text) registerSecret(escaped, shown)
   // For `--name=value`, Commander only passes on the value, so register that separately.
   const [, value] = /^--[\w-]+=(.+)$/s.exec(text) ?? []
   if (value !== undefined && toRedactedString(value) !== value) registerSecret(value, toRedactedString(value))
