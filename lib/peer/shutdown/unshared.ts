@@ -20,7 +20,7 @@ export function areWritesLost(fate: TableFate, isSaved: boolean | undefined): bo
 /** Describes the lost writes for the rejection of `stop()`. After a failed save, the code is that of `saveError`. */
 export function describeLostWrites(
   name: string,
-  hasRun: boolean,
+  hasJoined: boolean,
   saveError: unknown,
 ): Pick<Report, 'code' | 'cause' | 'remedy'> {
   if (saveError !== undefined) {
@@ -29,7 +29,7 @@ export function describeLostWrites(
     return { code, cause, remedy: 'fix the persistShared directory, and start() the peer again to save them' }
   }
   const cause = `${name} has stopped, but no running peer has confirmed its last map and counter writes`
-  const remedy = hasRun ? 'check that it can reach its cluster' : 'await peer.ready() before stop()'
+  const remedy = hasJoined ? 'check that it can reach its cluster' : 'await peer.joined() before you write'
   return { code: 'ERR_PEER_LOST', cause, remedy: `${remedy}, or start() it again to resend them` }
 }
 

@@ -142,3 +142,14 @@ t.test('stop() does not reject for an event that a client of the waiting peer ha
   peer.set('key', 1)
   t.strictSame(await remediesOfStop(world, peer), [seedAdvice])
 })
+
+t.test('if a peer that has not joined loses a write, the advice of stop() is to await joined()', async (t) => {
+  const world = new World()
+  const alice = await world.settle(world.peer(9000).start().ready())
+  const bob = await world.settle(world.peer(0, [alice.name]).start().ready())
+  bob.map('settings').set('mode', 'night')
+  await captureWarnings(async () => {
+    const [, result] = await world.settle(Promise.allSettled([alice.stop(), bob.stop()]))
+    t.match(result, { reason: { code: 'ERR_PEER_LOST', message: /await peer\.joined\(\) before you write/ } })
+  })
+})
