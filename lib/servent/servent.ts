@@ -3,7 +3,7 @@ import { outsideRequest } from '../common/async/context.js'
 import { toError } from '../common/thrown.js'
 import { createDebug } from '../common/debug.js'
 import { describeValue, invalidArgument, redactedError } from '../common/arguments.js'
-import { checkOptionalFunction, limitArguments } from '../common/extra-arguments.js'
+import { checkOptionalFunction } from '../common/extra-arguments.js'
 import { isOptionsObject, unlessListener } from '../common/options.js'
 import { systemClock } from '../common/time/clock.js'
 import { TelepathineError } from '../common/errors.js'
@@ -455,15 +455,3 @@ export class Servent extends EventEmitter {
     if (!this.#emit('error', error)) warnUnhandledError(error)
   }
 }
-
-limitArguments(Servent.prototype, {
-  listen: 3,
-  connect: [2, 'listen for the peer event instead'],
-  addPeer: 1,
-  removePeer: 1,
-  close: 1,
-  destroy: 1,
-  createWorker: 2,
-  expose: 2,
-  broadcastInvoke: 3,
-})

@@ -2,7 +2,7 @@ import { refSystemTimers } from '../common/async/timers.js'
 import { raceTimeout } from '../common/async/wait.js'
 import { toError } from '../common/thrown.js'
 import { describeValue, isThenable } from '../common/arguments.js'
-import { checkOptionalFunction, limitArguments } from '../common/extra-arguments.js'
+import { checkOptionalFunction } from '../common/extra-arguments.js'
 import { warnOnce } from '../common/warnings.js'
 import type { Missing } from '../work/index.js'
 import { Job, type NodeOutcome } from './job.js'
@@ -107,8 +107,6 @@ export class Worker<A extends readonly unknown[] = unknown[], T = unknown> {
     warnOnce(`result of ${worker}`, `${worker} returned a value, but its job is waiting for the callback: ${remedy}`)
   }
 }
-
-limitArguments(Worker.prototype, { distribute: [1, "call the job's setTTL() to limit its time"] })
 
 /**
  * Whether a worker function's return value should be used as its response. A function that uses the callback may return

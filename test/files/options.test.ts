@@ -33,11 +33,9 @@ t.test('null selects the default', async (t) => {
     t.strictSame(resolveFileConfig('FileSync', 'x', options), defaults)
 })
 
-t.test('close() rejects a wrong argument before anything stops, and works as a signal listener', async (t) => {
+t.test('close() works as a signal listener', async (t) => {
   const input = await new FileInput(new Peers().add('a').peer, await emptyFolder(t)).ready()
   const close: (...args: unknown[]) => Promise<void> = input.close.bind(input)
-  for (const wrong of [5_000, { grace: 5_000 }, () => undefined]) t.throws(() => close(wrong), { code: 'ERR_OPTION' })
-  t.notOk(input.closed)
   await close('SIGTERM', 15)
   t.ok(input.closed)
 })

@@ -600,7 +600,6 @@ t.test('rejects a wrong argument before it listens, connects or closes', async (
   rejects('listen', [0, '192.0.2.1'], 'ERR_ADDRESS')
   rejects('connect', ['localhost', 8888], 'ERR_ADDRESS')
   rejects('connect', [8888, never], 'ERR_ADDRESS')
-  rejects('connect', [8888, 'localhost', never])
   rejects('removePeer', [{ id: 'a' }])
   t.throws(() => servent.createWorker('echo', null as never).distribute(5 as never), { code: 'ERR_OPTION' })
   await sim.run(100)

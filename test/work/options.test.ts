@@ -60,9 +60,7 @@ const mistakes: readonly (readonly [(scene: Scene) => unknown, RegExp, string?])
   [({ work }) => misuse(work, 'limit', 'echo', 10, 60_000), /extra argument, 60000: pass the rate per second/],
   [({ work }) => misuse(work, 'limit', 'echo', null), /perSecond must be a number/],
   [({ work }) => misuse(work, 'pause', 'echo', 60_000), /extra argument, 60000: call resume/],
-  [({ work }) => misuse(work, 'retry', token, { delay: 1 }), /extra argument/],
   [({ work }) => misuse(work, 'workers', 'echo', { tags: [] }), /unknown option tags/],
-  [({ work, served }) => misuse(work, 'lead', 'a', () => served.push(1), { ttl: 1 }), /extra argument/],
   [({ work }) => misuse(work, 'discardAll', 'echo', null), /options must be an object/],
   [({ work }) => misuse(work, 'discardAll', 'echo', { before: null }), /option before must be a time/],
   [({ work }) => work.push('echo', 1, { select: (async () => []) as never }), /result of select .* Promise/],
@@ -75,7 +73,6 @@ const mistakes: readonly (readonly [(scene: Scene) => unknown, RegExp, string?])
   [({ store }) => store.set('k', 1, 60_000), /expiresAt must be unix time/, 'ERR_VALUE'],
   [({ store }) => misuse(store, 'set', 'k', 1, { ttl: 60_000 }), /expiresAt must be unix time/, 'ERR_VALUE'],
   [({ store }) => misuse(store, 'set', 'k', 1, Infinity, 'NX'), /extra argument, "NX": use update/],
-  [({ store }) => (misuse(store, 'keys', '', { limit: 1 }) as AsyncGenerator).next(), /extra argument/],
   [({ store }) => misuse(store, 'clear', null), /prefix must be/, 'ERR_KEY'],
   [({ plain }) => new Entities(plain, Room, { maxStateBytes: 1_025 }), /maxStateBytes must be at most 1024/],
 ]

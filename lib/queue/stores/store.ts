@@ -1,8 +1,8 @@
 import { AsyncResource } from 'node:async_hooks'
+import { checkNoExtraArguments } from '../../common/extra-arguments.js'
 import { isThenable } from '../../common/arguments.js'
 import { decodeValue, encodeValue, toOwnedBytes } from '../../common/codec/values.js'
 import { TelepathineError } from '../../common/errors.js'
-import { limitArguments } from '../../common/extra-arguments.js'
 import { checkFunction } from '../../common/options.js'
 import type { Clock } from '../../common/time/clock.js'
 import { checkTimestamp } from '../../common/time/times.js'
@@ -71,6 +71,7 @@ export class Store<V = unknown> {
    * @throws Rejects with a `TelepathineError`: `ERR_VALUE` if `value` or `expiresAt` is invalid, or `ERR_TOO_LARGE`.
    */
   async set(key: string, value: V, expiresAt?: number): Promise<void> {
+    checkNoExtraArguments('set()', arguments, 3, 'use update() for a conditional write')
     checkString('key', key, 1, maxKeyBytes)
     const stored = this.#encode(value, this.#checkExpiry(expiresAt) ?? Infinity)
     await this.#keyQueues.add(this.name, key, { kind: 'set', value: stored })
@@ -78,6 +79,7 @@ export class Store<V = unknown> {
 
   /** Deletes a key, and resolves to `true` if it had a value. If several callers race, only one receives `true`. */
   async delete(key: string): Promise<boolean> {
+    checkNoExtraArguments('delete()', arguments, 1, 'call it once for each key')
     checkString('key', key, 1, maxKeyBytes)
     return (await this.#keyQueues.add(this.name, key, { kind: 'delete' })) as boolean
   }
@@ -179,14 +181,6 @@ export class Store<V = unknown> {
     return value && (decodeValue(value.bytes) as V)
   }
 }
-
-limitArguments(Store.prototype, {
-  set: [3, 'use update() for a conditional write'],
-  delete: [1, 'call it once for each key'],
-  update: 3,
-  keys: [1, 'exit the loop to stop early'],
-  clear: 1,
-})
 
 function assertNotPromise(result: unknown, rule: string): void {
   if (!isThenable(result)) return

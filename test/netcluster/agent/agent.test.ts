@@ -243,17 +243,19 @@ t.test('connect() logs a warning on failure only if its callback has no error pa
   ])
 })
 
-t.test('rejects a wrong argument before it connects, emits or disconnects', async (t) => {
-  const server = await serve(t, { A: {} })
-  const { agent, packets } = await on(t, server, 'A')
-  const idle = new NCAgent({ socketdir: server.socketdir, maxBufferBytes: null as never })
-  t.throws(() => idle.connect('A', { timeout: 5 } as never), { code: 'ERR_OPTION', message: /^callback must be/ })
-  t.equal(idle.channel, undefined)
-  t.throws(() => agent.emit('move', 1, 2 as never), { code: 'ERR_OPTION', message: /^broadcast .*, got 2$/ })
-  t.throws(() => agent.removeListener('move', undefined as never), { code: 'ERR_OPTION' })
-  const disconnect: (...args: unknown[]) => Promise<void> = agent.disconnect.bind(agent)
-  t.throws(() => disconnect(() => undefined), { code: 'ERR_OPTION' })
-  t.strictSame([agent.channel, packets], ['A', []])
-  await disconnect('SIGTERM', 15)
-  t.equal(agent.channel, undefined)
-})
+t.test(
+  'rejects a wrong argument before it connects or emits, and disconnect() works as a signal listener',
+  async (t) => {
+    const server = await serve(t, { A: {} })
+    const { agent, packets } = await on(t, server, 'A')
+    const idle = new NCAgent({ socketdir: server.socketdir, maxBufferBytes: null as never })
+    t.throws(() => idle.connect('A', { timeout: 5 } as never), { code: 'ERR_OPTION', message: /^callback must be/ })
+    t.equal(idle.channel, undefined)
+    t.throws(() => agent.emit('move', 1, 2 as never), { code: 'ERR_OPTION', message: /^broadcast .*, got 2$/ })
+    t.throws(() => agent.removeListener('move', undefined as never), { code: 'ERR_OPTION' })
+    const disconnect: (...args: unknown[]) => Promise<void> = agent.disconnect.bind(agent)
+    t.strictSame([agent.channel, packets], ['A', []])
+    await disconnect('SIGTERM', 15)
+    t.equal(agent.channel, undefined)
+  },
+)

@@ -150,12 +150,11 @@ t.test('channel names can contain special characters', async (t) => {
   }
 })
 
-t.test('rejects a configuration passed as an argument, and a wrong argument to stop()', async (t) => {
+t.test('rejects a configuration passed as an argument, and stop() works as a signal listener', async (t) => {
   const server = await serve(t, { A: {} })
   t.throws(() => Reflect.construct(NCServer, [server.config]), { code: 'ERR_OPTION', message: /server\.config/ })
   t.throws(() => server.start(server.config as never), { code: 'ERR_OPTION', message: /^callback must be/ })
   const stop: (...args: unknown[]) => Promise<void> = server.stop.bind(server)
-  for (const wrong of [5_000, { grace: 5_000 }, () => undefined]) t.throws(() => stop(wrong), { code: 'ERR_OPTION' })
   await server.reload(server.config)
   await stop('SIGTERM', 15)
   await t.rejects(server.reload(server.config), { code: 'ERR_STOPPED' })

@@ -120,7 +120,7 @@ async function usedMemory(): Promise<number> {
   return heapUsed + arrayBuffers
 }
 
-const valueOf = (item: any) => item.data ?? item.value
+const valueOf = (item: unknown) => Reflect.get(item as object, 'data') ?? Reflect.get(item as object, 'value')
 
 for (const [name, [open, send]] of Object.entries(sources)) {
   t.test(`${name} drops nothing from a burst`, async (t) => {
