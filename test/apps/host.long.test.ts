@@ -369,6 +369,22 @@ t.test("stop() rejects for a handler's unfinished push, but not for one that a l
   }
 })
 
+t.test("when a listener's process exits, only the push that made it throw emits error", async (t) => {
+  const a = await hosted(t)
+  const work = new Dispatcher(a.peer)
+  const errors: Error[] = []
+  a.peer.on('error', (error) => errors.push(error))
+  const code = 'process.on("message", (line) => { if (line === "bad") throw new Error("bad line") })'
+  await writeFiles(a.folder, { 'apps/zoo/log.cjs': code })
+  a.host.run('zoo/log')
+  await work.waitFor('apps/zoo/log')
+  await captureWarnings(async () => {
+    for (const line of ['first', 'second', 'bad']) await work.push('apps/zoo/log', line)
+    await until(() => errors.length > 0 && work.stats.inflight === 0)
+  })
+  t.match(errors, { length: 1, 0: { code: 'ERR_HANDLER', message: /bad line/ } })
+})
+
 t.test('a listener receives every push, even if each leaves a timer and sends nothing', async (t) => {
   const a = await hosted(t)
   const work = new Dispatcher(a.peer)

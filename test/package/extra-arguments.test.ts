@@ -12,13 +12,15 @@ import { Network } from '../../simulation/world/network.js'
 
 /** The methods in which an ignored argument would lose data or give a wrong result, with their parameter counts. */
 const checked = [
-  [Telepathine, { delete: 1, keys: 0, addPeer: 1, counter: 1, rekey: 1, hear: 2, hearOnce: 2, know: 2, believe: 2 }],
+  [Telepathine, { set: 3, delete: 1, keys: 0, addPeer: 1, counter: 1, rekey: 1 }],
+  [Telepathine, { hear: 2, hearOnce: 2, know: 2, believe: 2 }],
   [SharedMap, { set: 3, setDefault: 2, delete: 1, clear: 0, keys: 0, entries: 0, values: 0 }],
   [Counter, { add: 1, delete: 0 }],
   [Presence, { track: 2, list: 0 }],
-  [Dispatcher, { cancel: 1, pause: 1, limit: 2, schedules: 0, unschedule: 1, pauseSchedule: 1, runSchedule: 1 }],
+  [Dispatcher, { cancel: 1, progress: 1, retry: 1, discard: 1, pause: 1, resume: 1, limit: 2, lead: 2 }],
+  [Dispatcher, { schedules: 0, unschedule: 1, pauseSchedule: 1, resumeSchedule: 1, runSchedule: 1 }],
   [Queue, { store: 1 }],
-  [Store, { set: 3, delete: 1 }],
+  [Store, { set: 3, delete: 1, clear: 1, keys: 1 }],
   [Mapper, { push: 3 }],
   [Simulation, { heal: 0, restart: 1, add: 0 }],
   [Network, { cut: 2 }],
@@ -29,7 +31,8 @@ for (const [{ name: owner, prototype }, counts] of checked) {
     for (const [name, count] of Object.entries(counts)) {
       const given = [...Array.from({ length: count }), 'extra']
       // The prototype has no private fields, so a method that gets past the check throws a TypeError.
-      const call = async () => [...(await Reflect.apply(Reflect.get(prototype, name), prototype, given))]
+      // A generator runs the check in its first step.
+      const call = async () => (await Reflect.apply(Reflect.get(prototype, name), prototype, given)).next()
       await t.rejects(call, { code: 'ERR_OPTION', message: /got an extra argument, "extra"/ }, name)
     }
   })

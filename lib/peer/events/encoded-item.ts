@@ -25,5 +25,5 @@ export function toEncodedItem(from: string, name: string, value?: Uint8Array, ex
 }
 
 export function getItemBytes({ name, latin1 = '' }: EncodedItem): number {
-  return itemOverheadBytes + name.length + latin1.length
+  return itemOverheadBytes + 2 * name.length + latin1.length
 }

@@ -132,6 +132,7 @@ export class Store<V = unknown> {
    * added or deleted during iteration may or may not appear. All other keys appear exactly once.
    */
   async *keys(prefix = ''): AsyncGenerator<string, void, undefined> {
+    checkNoExtraArguments('keys()', arguments, 1, 'exit the loop to stop early')
     prefix ??= ''
     checkString('prefix', prefix, 0, maxKeyBytes)
     await this.#keyQueues.waitForPending(this.name, prefix)
@@ -151,6 +152,7 @@ export class Store<V = unknown> {
    * it has finished. The keys are deleted in batches, so another process's concurrent write may or may not be deleted.
    */
   async clear(prefix = ''): Promise<void> {
+    checkNoExtraArguments('clear()', arguments, 1, 'pass only one prefix')
     checkString('prefix', prefix, 0, maxKeyBytes)
     await this.#keyQueues.clear(this.name, prefix, async () => {
       const clearPage = (from: string) => this.#engine.clear({ store: this.name, prefix, from })

@@ -1,4 +1,5 @@
-import { PayloadFormat } from '../wire/payload.js'
+import type { MessageKind } from '../wire/frame.js'
+import type { PayloadFormat } from '../wire/payload.js'
 
 /**
  * Limits on the cache: the number of calls (`maxCalls`), the total size of their results (`maxBytes`) and the age of a
@@ -8,12 +9,18 @@ const maxCalls = 10_000
 const maxBytes = 64 << 20
 const maxAgeMs = 10 * 60_000
 
+/** The response to a duplicate call. It is a failure if the original was a push whose result can't be sent. */
+interface CachedResult {
+  readonly kind: MessageKind
+  readonly bytes: Uint8Array
+  readonly format: PayloadFormat
+}
+
 interface CachedCall<C> {
   readonly inputHash: string
   /** The running call, or undefined once it has finished. */
   running: C | undefined
-  result: Uint8Array | undefined
-  format: PayloadFormat
+  result: CachedResult | undefined
   expiresAt: number
 }
 
@@ -22,7 +29,7 @@ export type CacheEntry<C> =
   | { readonly kind: 'new' }
   | { readonly kind: 'other' }
   | { readonly kind: 'running'; readonly call: C }
-  | { readonly kind: 'done'; readonly result: Uint8Array; readonly format: PayloadFormat }
+  | { readonly kind: 'done'; readonly result: CachedResult }
 
 /**
  * Caches one service's calls by idempotency key. A duplicate call waits for the original while it is running, and gets
@@ -41,29 +48,21 @@ export class IdempotencyCache<C> {
     }
     if (cached.inputHash !== inputHash) return { kind: 'other' }
     if (cached.running !== undefined) return { kind: 'running', call: cached.running }
-    return cached.result === undefined
-      ? { kind: 'new' }
-      : { kind: 'done', result: cached.result, format: cached.format }
+    return cached.result === undefined ? { kind: 'new' } : { kind: 'done', result: cached.result }
   }
 
   start(key: string, inputHash: string, call: C): void {
-    this.#calls.set(key, {
-      inputHash,
-      running: call,
-      result: undefined,
-      format: PayloadFormat.encoded,
-      expiresAt: Infinity,
-    })
+    this.#calls.set(key, { inputHash, running: call, result: undefined, expiresAt: Infinity })
     this.#evict()
   }
 
-  storeResult(key: string, call: C, result: Uint8Array, format: PayloadFormat, now: number): void {
+  storeResult(key: string, call: C, result: CachedResult, now: number): void {
     const cached = this.#calls.get(key)
     if (cached?.running !== call) return
     this.#calls.delete(key)
     const { inputHash } = cached
-    this.#calls.set(key, { inputHash, running: undefined, result, format, expiresAt: now + maxAgeMs })
-    this.#bytes += result.length
+    this.#calls.set(key, { inputHash, running: undefined, result, expiresAt: now + maxAgeMs })
+    this.#bytes += result.bytes.length
     this.#evict()
   }
 
@@ -83,6 +82,6 @@ export class IdempotencyCache<C> {
 
   #remove(key: string, cached: CachedCall<C>): void {
     this.#calls.delete(key)
-    this.#bytes -= cached.result?.length ?? 0
+    this.#bytes -= cached.result?.bytes.length ?? 0
   }
 }

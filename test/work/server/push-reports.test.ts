@@ -70,8 +70,20 @@ t.test('a push succeeds even if its discarded result could not be sent', async (
   response.request = { response }
   const { crew, errors, push } = await serving(() => () => response)
   await push()
+  await crew.value(crew.work(0).push('mail', 1, { key: 'k' }))
   await crew.sim.run(100)
   t.strictSame(errors, [])
+  t.match(await crew.error(crew.work(0).request('mail', 1, { key: 'k' })), { code: 'ERR_HANDLER', message: /circular/ })
+})
+
+t.test('a push that expires during the grace period emits error, because stop() resolves', async (t) => {
+  const { crew, errors, push } = await serving((crew) => () => crew.sleep(0, 2_000), { concurrency: 1 })
+  await captureWarnings(async () => {
+    await push()
+    await push(500)
+    await crew.value(crew.peer(1).stop({ grace: 5_000 }))
+  })
+  t.match(errors, { length: 1, 0: { code: 'ERR_TIMEOUT', message: /dropped before it ran/ } })
 })
 
 t.test('stop() reports the pushes that it drops by rejecting, and not by an event', async (t) => {

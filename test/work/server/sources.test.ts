@@ -70,13 +70,11 @@ t.test("several values without a return value fail a request or gather, but are 
 })
 
 t.test('stream() and push() accept a stream of several chunks', async (t) => {
-  const { crew, work } = await serving()
+  const { crew, work, runs } = await serving()
   t.strictSame(await crew.value(Readable.from(work.stream('read', 'text')).toArray()), ['a', 'b'])
   await crew.value(work.push('read', 'text', { key: 'shared' }))
   await crew.sim.run(100)
-  t.not(
-    await crew.value(work.request('read', 'text', { key: 'shared' })),
-    'b',
-    "a duplicate doesn't get the last chunk",
-  )
+  await crew.value(work.push('read', 'text', { key: 'shared' }))
+  t.match(await crew.error(work.request('read', 'text', { key: 'shared' })), { message: /produced 2 values/ })
+  t.equal(runs.length, 2, 'the calls with a key share one run')
 })
