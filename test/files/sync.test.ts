@@ -322,21 +322,29 @@ t.test('a deletion record expires after 30 days by default', async (t) => {
   t.equal(record?.expiresAt, time + 30 * dayMs)
 })
 
-t.test('a file stays deleted if a peer that has it returns after three weeks', async (t) => {
-  const peers = new Peers()
-  const [a, b] = [await side(t, peers, 'a'), await side(t, peers, 'b')]
-  for (const name of ['x', 'kept']) writeFileSync(join(a.folder, name), name)
-  await allHave([a, b], { x: 'x', kept: 'kept' })
-  await b.sync.close()
-  await rm(join(a.folder, 'x'))
-  await until(() => a.peer.own.get('file:x')?.expiresAt !== undefined)
-  await a.sync.close()
-  const clock = useFakeTimers({ toFake: ['Date'], now: Date.now() + 21 * dayMs, shouldAdvanceTime: true })
-  t.teardown(() => clock.restore())
-  const later = new Peers()
-  const sides = [await begin(t, later, 'a', a.folder), await begin(t, later, 'b', b.folder)]
-  await allHave(sides, { kept: 'kept' })
-})
+for (const [days, order, expected] of [
+  [21, ['a', 'b'], { kept: 'kept' }],
+  [21, ['b', 'a'], { kept: 'kept' }],
+  [33, ['a', 'b'], { kept: 'kept', x: 'x' }],
+  [33, ['b', 'a'], { kept: 'kept', x: 'x' }],
+] as const) {
+  const outcome = 'x' in expected ? 'returns on both peers' : 'stays deleted'
+  t.test(`a file ${outcome} if b has missed its deletion for ${days} days, and ${order[0]} starts first`, async (t) => {
+    const peers = new Peers()
+    const old = { a: await side(t, peers, 'a'), b: await side(t, peers, 'b') }
+    for (const name of ['x', 'kept']) writeFileSync(join(old.a.folder, name), name)
+    await allHave([old.a, old.b], { x: 'x', kept: 'kept' })
+    await old.b.sync.close()
+    await rm(join(old.a.folder, 'x'))
+    await until(() => old.a.peer.own.get('file:x')?.expiresAt !== undefined)
+    await old.a.sync.close()
+    const clock = useFakeTimers({ toFake: ['Date'], now: Date.now() + days * dayMs, shouldAdvanceTime: true })
+    t.teardown(() => clock.restore())
+    const [later, sides] = [new Peers(), [] as Side[]]
+    for (const name of order) sides.push(await begin(t, later, name, old[name].folder))
+    await allHave(sides, expected)
+  })
+}
 
 t.test('deletions beyond the budget last one day, and those of a restarted peer count toward it', async (t) => {
   const peers = new Peers()
