@@ -4,6 +4,7 @@
  */
 import { EventEmitter } from 'node:events'
 import { invalidArgument } from '../common/arguments.js'
+import { redactRegistered } from '../common/secrets.js'
 import { checkInvocation, methodErrorCodes, MethodRegistry, type MethodTable } from './methods.js'
 import { snapshot } from './snapshot.js'
 
@@ -208,7 +209,7 @@ export class Reply {
     if (this.#isSent) return false
     const code = (thrown as { code?: unknown } | null)?.code
     const known = typeof code === 'string' || typeof code === 'number' ? code : methodErrorCodes.internal
-    this.error(thrown instanceof Error ? thrown.message : String(thrown), known)
+    this.error(redactRegistered(String(thrown instanceof Error ? thrown.message : thrown)), known)
     return true
   }
 

@@ -2,6 +2,7 @@ import fc from 'fast-check'
 import { createHash } from 'node:crypto'
 import { readFile } from 'node:fs/promises'
 import { inspect } from 'node:util'
+import { useFakeTimers } from 'sinon'
 import t from 'tap'
 import { describeValue } from '../../lib/common/arguments.js'
 import { TelepathineError } from '../../lib/common/errors.js'
@@ -13,7 +14,9 @@ import { CallError } from '../../lib/work/index.js'
 import { newToken } from '../../lib/work/jobs/token.js'
 import { assertProperty } from '../fixtures/holds.js'
 import { firstSeed, revealsSecret, secretsFor } from '../fixtures/secrets.js'
+import { captureWarnings } from '../fixtures/warnings.js'
 import { Crew } from '../work/fixtures/crew.js'
+import { queuedCrew } from '../work/fixtures/simulated.js'
 import { misplace } from './fixtures/misplace.js'
 import { simulatedSubjects } from './fixtures/simulated-subjects.js'
 
@@ -244,6 +247,39 @@ t.test('application errors are not redacted', async (t) => {
     t.equal(new TelepathineError(code, cause.message, { cause }).message, `no session ${key}`, code)
     t.equal(new CallError(code, cause.message, { cause }).message, `no session ${key}`, code)
   }
+})
+
+t.test("a peer's constructor hides its own key and token, even in the first error", async (t) => {
+  const [network, token] = ['a passphrase for the first error', 'first-error']
+  t.throws(() => new Telepathine(network, [], { network }), { message: /got "…"/ })
+  t.throws(() => new Telepathine(0, [], { maxPeers: token as never, http: { token } }), { message: /got "…"/ })
+})
+
+t.test('a secret that is added to the environment later is hidden too, but a name or a path is not', async (t) => {
+  const added = { LATE_DB_PASSWORD: 'a password from a vault', PARTITION_KEY: 'customer-orders-eu' }
+  redact('an earlier error')
+  const clock = useFakeTimers({ toFake: ['Date'], now: Date.now() + 1_000 })
+  Object.assign(process.env, added)
+  t.teardown(() => {
+    clock.restore()
+    for (const name in added) delete process.env[name]
+  })
+  t.equal(redact(Object.values(added).join(', ')), '…, customer-orders-eu')
+})
+
+t.test("callers and dead letters don't get a given secret from a handler's error", async (t) => {
+  const { crew } = await queuedCrew(2)
+  const network = 'the passphrase of this worker'
+  await new Telepathine(0, [], { network }).stop()
+  const fail = () => Promise.reject(new Error(`no login with ${network}`, { cause: new Error(network) }))
+  crew.work(1).serve('login', fail, { durable: true })
+  await crew.sim.run(100)
+  const work = crew.work(0)
+  const job = work.enqueue('login', 1, { attempts: 1 }).then((token) => work.outcome(token))
+  await captureWarnings(async () => {
+    for (const result of [job, work.request('login')].map((each) => crew.watch(each)))
+      t.match(await crew.error(result), { message: /^no login with …$/, cause: { cause: { message: /^…$/ } } })
+  })
 })
 
 t.test('no argument or option of a peer or its maps reveals a secret', async (t) => {

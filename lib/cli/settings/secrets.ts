@@ -7,6 +7,7 @@ import { type Setting, extractStrings } from './setting.js'
  * position.
  */
 export function registerArguments(args: readonly string[]): void {
+  for (const name of ['TELEPATHINE_NETWORK', 'TELEPATHINE_TOKEN']) registerCredential(process.env[name] ?? '')
   let isKey = false
   for (const [i, argument] of args.entries()) {
     // Also treat key-like arguments after a network key as secret. In `--network KEY1 KEY2`, KEY2 is parsed as a seed

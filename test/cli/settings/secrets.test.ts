@@ -62,6 +62,12 @@ t.test('redacts a value of any format if its position in the command line shows 
   }
 })
 
+t.test('a short token from the environment is redacted, even if the command fails before it reads it', async (t) => {
+  const output = await parser(t)({ args: ['members', 'hunter-8'], env: { TELEPATHINE_TOKEN: 'hunter-8' } })
+  t.match(output, "value '…' is invalid")
+  t.notMatch(output, 'hunter')
+})
+
 t.test('errors still show invalid values that are not secrets', async (t) => {
   const parse = parser(t)
   const path = '/no/such/folder/with/a/long/name/for/the/Options/of/MyService.json'
