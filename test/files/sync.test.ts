@@ -346,6 +346,24 @@ for (const [days, order, expected] of [
   })
 }
 
+t.test("a file doesn't return from a closed FileSync when its deletion record expires", async (t) => {
+  const peers = new Peers()
+  const options = { rememberDeletedMS: 60_000 }
+  const a = await side(t, peers, 'a', (folder) => writeFileSync(join(folder, 'kept'), 'kept'), options)
+  const b = await side(t, peers, 'b', (folder) => writeFileSync(join(folder, 'x'), 'x'), options)
+  await allHave([a, b], { x: 'x', kept: 'kept' })
+  await b.sync.close()
+  await rm(join(a.folder, 'x'))
+  await until(() => a.peer.own.get('file:x')?.expiresAt !== undefined)
+  const clock = useFakeTimers({ toFake: ['Date'], now: Date.now() + 60_000, shouldAdvanceTime: true })
+  t.teardown(() => clock.restore())
+  const c = await side(t, peers, 'c', undefined, options)
+  await until(() => !a.peer.own.has('file:x'))
+  writeFileSync(join(c.folder, 'marker'), 'c')
+  await until(async () => 'marker' in (await filesOf(a.folder)))
+  t.notOk('x' in (await filesOf(a.folder)))
+})
+
 t.test('deletions beyond the budget last one day, and those of a restarted peer count toward it', async (t) => {
   const peers = new Peers()
   peers.config.maxStateBytes = 2 * 4_096
