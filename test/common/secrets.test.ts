@@ -12,6 +12,7 @@ import { splitSeeds } from '../../lib/host/seed-addresses.js'
 import { Telepathine } from '../../lib/index.js'
 import { CallError } from '../../lib/work/index.js'
 import { newToken } from '../../lib/work/jobs/token.js'
+import { toErrorRecord } from '../../lib/work/wire/error-record.js'
 import { assertProperty } from '../fixtures/holds.js'
 import { firstSeed, revealsSecret, secretsFor } from '../fixtures/secrets.js'
 import { captureWarnings } from '../fixtures/warnings.js'
@@ -280,6 +281,12 @@ t.test("callers and dead letters don't get a given secret from a handler's error
     for (const result of [job, work.request('login')].map((each) => crew.watch(each)))
       t.match(await crew.error(result), { message: /^no login with …$/, cause: { cause: { message: /^…$/ } } })
   })
+})
+
+t.test("a thrown string is redacted too, but an error's code stays comparable", async (t) => {
+  await new Telepathine(0, [], { http: { token: 'unguessable' } }).stop()
+  t.match(toErrorRecord('not unguessable'), { message: /^not …$/, data: /^not …$/ })
+  t.equal(toErrorRecord(Object.assign(new Error(), { code: 'not_unguessable' })).code, 'not_unguessable')
 })
 
 t.test('no argument or option of a peer or its maps reveals a secret', async (t) => {
