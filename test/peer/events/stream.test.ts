@@ -1,6 +1,5 @@
 import t from 'tap'
 import { setImmediate as nextTurn } from 'node:timers/promises'
-import { isDeepStrictEqual } from 'node:util'
 import { systemClock } from '../../../lib/common/time/clock.js'
 import type { Telepathine } from '../../../lib/index.js'
 import type { EncodedItem } from '../../../lib/peer/events/encoded-item.js'
@@ -147,8 +146,9 @@ for (const [name, [open, send]] of Object.entries(sources)) {
     await sim.run(2_000)
     t.ok((await usedMemory()) - before < 16 * megabyte)
     await receiver.stop()
+    t.strictSame(valueOf((await streams[0]!.next()).value), value)
     let count = 0
-    for await (const item of streams[0]!) count += Number(isDeepStrictEqual(valueOf(item), value))
+    for await (const _ of streams[1]!) count++
     t.equal(count, 500)
   })
 

@@ -4,10 +4,8 @@ import t from 'tap'
 import { deferred } from '../../../lib/common/async/wait.js'
 import type { Delivery, Engine } from '../../../lib/queue/engine.js'
 import { maxLinks, maxArgumentBytes } from '../../../lib/queue/postgres/sql/define.js'
-import { createTransactions } from '../../../lib/queue/postgres/transactions.js'
 import { toJobArgument } from '../../../lib/queue/postgres/wire.js'
 import { until } from '../../fixtures/until.js'
-import { captureWarnings } from '../../fixtures/warnings.js'
 import { noPostgres, postgres } from '../fixtures/postgres.js'
 import { after, failure, job, receiving, success, TestSchema } from './fixtures/engines.js'
 
@@ -53,19 +51,6 @@ t.test('batched statements on PostgreSQL', { skip: noPostgres ?? false }, async 
     await until(() => received.length === 3)
   })
 
-  await t.test(
-    'enqueuing with a wrapped client outside a transaction warns that failover can lose the job',
-    async (t) => {
-      const schema = newSchema()
-      const { engine } = await schema.open(t)
-      const client = await schema.connect()
-      t.teardown(() => client.end())
-      const transactions = createTransactions(engine, engine.setup, engine.notices)
-      const adapter = { query: (text: string, values: unknown[]) => client.query(text, values) }
-      t.strictSame(await captureWarnings(() => transactions.add(client, job('a'), undefined)), [])
-      t.match(await captureWarnings(() => transactions.add(adapter, job('b'), undefined)), [/a failover can lose/])
-    },
-  )
   t.test('with 128 jobs in flight, batching needs at most one statement per two jobs', async (t) => {
     const [producer, worker] = await newSchema().pair(t)
     await worker.engine.consume('s', 128, (delivery) => void worker.engine.finish(delivery, success))

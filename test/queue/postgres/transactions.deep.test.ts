@@ -96,7 +96,7 @@ t.test('database drivers listed in docs/postgres.md', { skip: noPostgres ?? fals
         t.ok((await Promise.all(tokens.map((token) => work.outcome(token)))).every((it, at) => it === inputs[at]))
       })
       t.strictSame(warnings, [])
-      t.strictSame(await captureWarnings(() => enqueueAll(db)), [])
+      await t.rejects(enqueueAll(db), { code: 'ERR_OPTION', message: /^client is not in a transaction/ })
     })
   }
 })
