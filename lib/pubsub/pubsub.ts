@@ -1,5 +1,5 @@
 import { invalidArgument } from '../common/arguments.js'
-import { decodeValue, encodeValue, toOwnedBytes } from '../common/codec/values.js'
+import { decodeValue } from '../common/codec/values.js'
 import { disposable } from '../common/disposable.js'
 import { checkNoExtraArguments } from '../common/extra-arguments.js'
 import { checkFunction } from '../common/options.js'
@@ -84,8 +84,7 @@ function createPubSub(port: PeerPort): PubSub {
     async publish(channel, message) {
       checkNoExtraArguments('publish(channel, message)', arguments, 2, 'send a single message, and await the result')
       checkChannel(channel)
-      port.peer.say(channel, message, { newcomers: false })
-      const encoded = toOwnedBytes(encodeValue(message, Infinity))
+      const encoded = port.peer.sayAndCopy(channel, message)
       return tracker.add(() => {
         const own = subscribers.find(channel)
         const copy = own.length > 0 ? decodeValue(encoded) : undefined
