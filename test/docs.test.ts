@@ -118,7 +118,7 @@ t.test('the reference lists the members, events, options and error codes of the 
     return new RegExp(`interface ${name}[ <].*?^}`, 'ms').exec(work)?.[0] ?? ''
   })
   const fieldsOf = (source: string): string[] => captured(source, /^  (?:readonly )?(\w+)(?:\?:|:|\()/gm)
-  const aside = new Set(['constructor', 'on', 'once', 'viewOf']) // Inherited or internal.
+  const aside = new Set(['constructor', 'on', 'once', 'sayAndCopy', 'viewOf']) // Inherited or internal.
   const membersOf = (prototype: object) => Object.getOwnPropertyNames(prototype).filter((name) => !aside.has(name))
 
   const section = (title: string): string => text.split(/^## /m).find((part) => part.startsWith(`${title}\n`)) ?? ''
