@@ -1,3 +1,4 @@
+import { errorCodeOf } from '../../lib/common/thrown.js'
 import type { TelepathineOptions } from '../../lib/peer/options.js'
 import type { SharedMap } from '../../lib/maps/map.js'
 import type { Telepathine } from '../../lib/telepathine.js'
@@ -228,9 +229,10 @@ export class SearchProgram {
       report({ is: 'peer:rejected', code: rejection.code, reason: rejection.reason }),
     )
     peer.on('drain', () => report({ is: 'drained' }))
-    peer.on('error', (error) =>
-      report({ is: 'error', message: String(error), isOwn: error instanceof IntentionalError }),
-    )
+    peer.on('error', (error) => {
+      if (!isFailedPush(error))
+        report({ is: 'error', message: String(error), isOwn: error instanceof IntentionalError })
+    })
   }
 
   #watchData(): void {
@@ -428,6 +430,13 @@ type RepeatableCommand = Partial<
 
 function readId(value: unknown): number | undefined {
   return value === undefined ? undefined : getValueId(value)
+}
+
+/** Whether a push failed on purpose, or because of its timeout or a shutdown. The `pushRuns` rule covers the latter. */
+function isFailedPush({ message, cause }: Error): boolean {
+  if (/^a push of "echo" from \S+ was dropped before it ran/.test(message)) return true
+  const isAborted = ['ERR_TIMEOUT', 'ERR_STOPPED'].includes(String(errorCodeOf(cause)))
+  return message.startsWith('the handler of "echo" threw for a push') && (isAborted || message.endsWith('on purpose'))
 }
 
 /** Slow handlers can hold up a push for longer than a shutdown waits. The `pushRuns` rule covers that. */
