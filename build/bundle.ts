@@ -2,11 +2,11 @@
  * Bundles the package's JavaScript into one file per entry point and per thread or process script, with shared code in
  * `dist/lib/common`. A few files load much faster than about four hundred separate modules.
  */
-import { copyFileSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
-import { rolldown, type OutputChunk, type Plugin } from 'rolldown'
-import { dashboardDependencies, programs } from './contents.js'
+import { build, rolldown, type OutputChunk, type Plugin } from 'rolldown'
+import { dashboardDependencies, programs, shim } from './contents.js'
 import { dependenciesPlugin, withoutImportMeta, writePackagesModules } from './plugins.js'
 import { subpaths } from './subpaths.js'
 
@@ -118,8 +118,13 @@ const { output } = await bundle.write({
 })
 
 writePackagesModules(dist)
-mkdirSync(join(dist, 'lib/apps'), { recursive: true })
-copyFileSync(join(root, 'lib/apps/shim.cjs'), join(dist, 'lib/apps/shim.cjs'))
+// The shim is a single CommonJS file, because an app's process preloads it with `--require`.
+await build({
+  input: join(root, shim),
+  platform: 'node',
+  transform: { target: 'node20.19' },
+  output: { file: join(dist, 'lib/apps/shim.cjs'), format: 'cjs', comments: false },
+})
 const inlinedPackages = listInlinedPackages(output.filter((file) => file.type === 'chunk'))
 writeFileSync(join(dist, 'licenses.txt'), inlinedPackages.map(formatLicense).join('\n'))
 const versions = Object.fromEntries(inlinedPackages.map(({ name, version }) => [name, version]))

@@ -8,6 +8,8 @@ export interface TaskOptions {
   readonly streams: boolean
   /** Whether nobody reads the response. */
   readonly isPush?: boolean
+  /** Whether the task is a background job, whose generator can yield progress without returning a result. */
+  readonly isJob?: boolean
   /** Aborts when the caller no longer needs the task. */
   readonly signal: AbortSignal
   /** Sends one streamed response to the caller. Rejects if too many responses are unread. */

@@ -417,11 +417,12 @@ export class AppSupervisor {
       const { streams, signal } = call
       const handling = currentHandler()
       const isPush = handling instanceof IncomingCall && handling.isPush
-      const options = { streams, isPush, signal, emit: (value: unknown) => call.emit(value) }
+      const isJob = call instanceof JobCall
+      const options = { streams, isPush, isJob, signal, emit: (value: unknown) => call.emit(value) }
       // A listener doesn't have to respond to a push, so shutdown can't tell whether it has finished.
       const context = this.#activeRunner.usesListener ? handling : undefined
       if (context !== undefined) getDispatcherInternals(work).router.port.shutdown.unconfirmableWork.add(context)
-      return this.#runTask(input, options, call instanceof JobCall ? call.delivery.token : undefined)
+      return this.#runTask(input, options, isJob ? call.delivery.token : undefined)
     }
     this.#withdrawCallback ??= work.serve(appServiceName(this.app), handler, {
       concurrency,

@@ -194,7 +194,7 @@ export class SuspendAwareTime {
   }
 }
 
-const suspendAwareTime = new SuspendAwareTime({
+const suspendAwareTime = /* @__PURE__ */ new SuspendAwareTime({
   monotonic: () => performance.now(),
   wall: () => Date.now(),
   sinceBoot: () => uptime() * 1_000,

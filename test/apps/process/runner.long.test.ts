@@ -60,7 +60,7 @@ t.test('a generator handler streams with backpressure, and is closed when the ca
     module.exports = (to) => to === 'count' ? count : counting(to)`,
   )
   t.equal(((await ask(100, { streams: true })) as unknown[]).length, 100)
-  t.equal(await ask(7), 1, 'a call receives the first value')
+  t.match(await ask(7), /produced 7 values/)
   const gone = new AbortController()
   let isAsked = false
   const emit = () => new Promise<void>(() => (isAsked = true))
@@ -168,10 +168,9 @@ t.test('a message listener gets tasks despite an endless top-level await', async
   t.equal(await ask(0), 'listener')
 })
 
-t.test('a module that waits for messages in a top-level await receives its tasks', async (t) => {
-  const program = `import { once } from 'node:events'
-    for (;;) process.send((await once(process, 'message'))[0])`
-  const { ask } = await running(t, program, { concurrency: 1 }, 'w.mjs')
+t.test('a module that only waits in a top-level await receives its tasks', async (t) => {
+  const program = `process.on('message', (id) => process.send(id)); await new Promise(() => {})`
+  const { ask } = await running(t, program, {}, 'w.mjs')
   t.strictSame([await ask('a'), await ask('b')], ['a', 'b'])
 })
 
