@@ -18,6 +18,7 @@ interface HandlerCall {
 
 /** Maximum number of values that a generator can yield before its caller has accepted them. */
 const maxUnackedValues = 16
+/** How long a generator can run without a pause, as with `work.serve`. */
 const maxBlockedMs = 100
 /** A cancelled generator keeps its slot until it has closed. If that takes too long, the peer restarts the app. */
 const noTimeouts = { after: () => ignore }
@@ -86,8 +87,7 @@ async function readResult(call: HandlerCall, source: ValueSource, iterable: obje
     // A readable stream has no return value, so there is no need to wait for its end.
     if (source.isReadable) check()
     last = keepValue(value, source.valueCount === 1)
-    // As for a streaming caller, the first values cause no pause, in which a `readline` interface could lose lines.
-    return source.valueCount < maxUnackedValues ? undefined : yieldIfBlocked(call)
+    return yieldIfBlocked(call)
   }
   const returned = await emitSourceValues({ signal: call.gone.signal, emit }, source, noTimeouts)
   check()
