@@ -1,4 +1,4 @@
--- Creates or upgrades the queue telepathine of telepathine; functions: 6.
+-- Creates or upgrades the queue telepathine of telepathine; functions: 7.
 -- Run this as the owner. It is one statement, and a second run changes nothing.
 -- Another role that uses the queue needs these rights, which an upgrade extends to what it adds:
 --   grant usage on schema "telepathine" to <role>;
@@ -19,11 +19,12 @@ begin
 perform pg_advisory_xact_lock(hashtext('telepathine'), hashtext(schema_name));
 if not exists(select from pg_catalog.pg_namespace where nspname = schema_name) then create schema "telepathine"; end if;
 schema_id := (select oid from pg_catalog.pg_namespace where nspname = schema_name);
-if exists(select from pg_catalog.pg_proc where pronamespace = schema_id and proname = 'call_6') then return; end if;
+if exists(select from pg_catalog.pg_proc where pronamespace = schema_id and proname = 'call_7') then return; end if;
 is_new := not exists(select from pg_catalog.pg_class where relnamespace = schema_id and relname = 'format');
 earlier := array(select oid from pg_catalog.pg_class where relnamespace = schema_id union all select oid from pg_catalog.pg_proc where pronamespace = schema_id);
 select coalesce(proacl, acldefault('f', proowner)) into function_rights
-from pg_catalog.pg_proc where pronamespace = schema_id and oid = coalesce(to_regprocedure('"telepathine".step_5(jsonb,bytea)'),
+from pg_catalog.pg_proc where pronamespace = schema_id and oid = coalesce(to_regprocedure('"telepathine".step_6(jsonb,bytea)'),
+  to_regprocedure('"telepathine".step_5(jsonb,bytea)'),
   to_regprocedure('"telepathine".step_4(jsonb,bytea)'),
   to_regprocedure('"telepathine".step_3(jsonb,bytea)'),
   to_regprocedure('"telepathine".step_2(jsonb,bytea)'),
@@ -188,8 +189,30 @@ create table "telepathine".shares (
   turns text[]
 ) with (fillfactor = 50);
 end if;
+if not exists(select from pg_catalog.pg_class where relnamespace = schema_id and relname = 'takers') then
+create table "telepathine".takers (service bytea, holder uuid, primary key (service, holder)) with (autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_threshold = 1000);
 
-create function "telepathine".raise_serials_6() returns void language plpgsql security definer set search_path = "telepathine", pg_temp as $$
+create table "telepathine".full_ranges (
+  service bytea,
+  rank smallint,
+  lowest text collate "C",
+  made_by bigint,
+  highest text collate "C" not null,
+  group_concurrency integer not null,
+  expires bigint not null,
+  primary key (service, rank, lowest, made_by)
+) with (autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_threshold = 1000);
+
+create table "telepathine".openings (
+  service bytea,
+  grp text collate "C",
+  made_by bigint,
+  expires bigint not null,
+  primary key (service, grp, made_by)
+) with (autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_threshold = 1000);
+end if;
+
+create function "telepathine".raise_serials_7() returns void language plpgsql security definer set search_path = "telepathine", pg_temp as $$
 declare
   recent bigint := (select value from counters where name = 'serials');
 begin
@@ -204,27 +227,27 @@ begin
   end;
 end$$;
 
-create function "telepathine".restore_6() returns void language plpgsql as $$
+create function "telepathine".restore_7() returns void language plpgsql as $$
 begin
-  perform raise_serials_6();
+  perform raise_serials_7();
   if exists(select from counters where name = 'serials') and exists(select from format) then return; end if;
   
 insert into "telepathine".format select 1, '1.2.0' where not exists(select from "telepathine".format) on conflict do nothing;
 insert into "telepathine".counters
-select * from (values ('lock token', 0), ('removed records', (extract(epoch from clock_timestamp()) * 1000)::bigint), ('sweep', 0)) it(name, value)
+select * from (values ('lock token', 0), ('removed records', (date_part('epoch', clock_timestamp()) * 1000)::bigint), ('sweep', 0)) it(name, value)
 where name not in (select name from "telepathine".counters) on conflict do nothing;
 
   insert into counters select 'serials', nextval('serials')
   where not exists(select from counters where name = 'serials') on conflict do nothing;
 end$$;
 
-create function "telepathine".write_blob_6(name text, args jsonb, payload bytea, expiry bigint) returns void language plpgsql as $$
+create function "telepathine".write_blob_7(name text, args jsonb, payload bytea, expiry bigint) returns void language plpgsql as $$
 declare
   pieces integer := args->'pieces';
   kept integer;
 begin
   if (args->'piece' is not null) then
-    insert into blobs values (name || ' ' || lpad((args->>'piece')::text, 6, '0'), (extract(epoch from clock_timestamp()) * 1000)::bigint + 86400000, payload)
+    insert into blobs values (name || ' ' || lpad((args->>'piece')::text, 6, '0'), (date_part('epoch', clock_timestamp()) * 1000)::bigint + 86400000, payload)
     on conflict (id) do update set bytes = excluded.bytes;
     return;
   end if;
@@ -239,12 +262,12 @@ begin
   if kept <> pieces then raise using message = 'the blob ' || name || ' has expired during its upload'; end if;
 end$$;
 
-create function "telepathine".expire_blob_6(name text) returns void language plpgsql as $$
+create function "telepathine".expire_blob_7(name text) returns void language plpgsql as $$
 begin
   update blobs set expires = (id <> name)::integer where id >= name and id < name || '!';
 end$$;
 
-create function "telepathine".sweep_blobs_6(before_ms bigint) returns boolean language plpgsql as $$
+create function "telepathine".sweep_blobs_7(before_ms bigint) returns boolean language plpgsql as $$
 declare
   expired record;
   ids text[] := '{}';
@@ -261,7 +284,7 @@ begin
   return cardinality(ids) = 200 or bytes_left <= 0;
 end$$;
 
-create function "telepathine".put_blob_6(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".put_blob_7(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -275,13 +298,13 @@ as $$
 begin
   if payload is null then
     delete from blobs where id = args->>'id';
-    perform expire_blob_6(args->>'id');
+    perform expire_blob_7(args->>'id');
   else
-    perform write_blob_6(args->>'id', args, payload, (extract(epoch from clock_timestamp()) * 1000)::bigint + (args->'keep')::bigint);
+    perform write_blob_7(args->>'id', args, payload, (date_part('epoch', clock_timestamp()) * 1000)::bigint + (args->'keep')::bigint);
   end if;
 end$$;
 
-create function "telepathine".blob_6(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".blob_7(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -305,7 +328,7 @@ begin
   if not found and sent > 0 then return next 'null'; end if;
 end$$;
 
-create function "telepathine".examine_6(job text, is_thorough boolean, out readiness jsonb, out cost integer) returns record language plpgsql as $$
+create function "telepathine".examine_7(job text, is_thorough boolean, out readiness jsonb, out cost integer) returns record language plpgsql as $$
 declare
   link record;
   done text[] := '{}';
@@ -336,7 +359,7 @@ begin
   end if;
 end$$;
 
-create function "telepathine".promote_6(tokens text[], is_due boolean, now_ms bigint) returns setof json language plpgsql as $$
+create function "telepathine".promote_7(tokens text[], is_due boolean, now_ms bigint) returns setof json language plpgsql as $$
 declare
   job record;
   examined record;
@@ -348,11 +371,13 @@ declare
 begin
   for job in select token, since, expires from jobs where token = any(tokens) loop
     if job.expires = 9007199254740991 then
-      held_until := (select (select expires from jobs where token = predecessor and state || '' in ('failed')
-        and expires - now_ms between 1 and 20000) from links where waiter = job.token);
+      held_until := (select (select coalesce(case when expires - now_ms between 1 and 20000 then expires end,
+          (select expires from processes where id = (left(jobs.holder::text, -4) || '0000')::uuid
+            and expires > now_ms and fence between 1 and jobs.expires))
+        from jobs where token = predecessor and state || '' in ('failed')) from links where waiter = job.token);
       if held_until is not null then
         update jobs set state = 'blocked', due = held_until where token = job.token
-        returning case when rank >= 11 then mirror_6(id, rank, state) end into unused;
+        returning case when rank >= 11 then mirror_7(id, rank, state) end into unused;
         continue;
       end if;
     end if;
@@ -361,13 +386,13 @@ begin
         postponed := array_append(postponed, job.token::text);
         continue;
       end if;
-      examined := examine_6(job.token, is_due);
+      examined := examine_7(job.token, is_due);
       room := room - examined.cost;
       if examined.readiness = '"waits"' then
         if is_due then
           update jobs set state = 'blocked',
             due = least(expires, now_ms + least(greatest(4 * (now_ms - since), 200), 3600000))
-          where token = job.token returning case when rank >= 11 then mirror_6(id, rank, state) end into unused;
+          where token = job.token returning case when rank >= 11 then mirror_7(id, rank, state) end into unused;
         end if;
         continue;
       end if;
@@ -379,33 +404,33 @@ begin
     return next '["unswept"]';
   end if;
   return query with promoted as (
-    update jobs set state = 'ready' where token = any(freed) returning service, case when rank >= 11 then mirror_6(id, rank, state) end)
+    update jobs set state = 'ready' where token = any(freed) returning service, case when rank >= 11 then mirror_7(id, rank, state) end)
   select json_build_array('ready', service) from promoted group by service;
 end$$;
 
-create function "telepathine".nudge_6(tokens text[]) returns setof json language plpgsql as $$
+create function "telepathine".nudge_7(tokens text[]) returns setof json language plpgsql as $$
 begin
   insert into nudges (id, token, made_by) select nextval('serials'), job, txid_current() from unnest(tokens) job
   where (select true from links where predecessor = job order by waiter limit 1);
   if found then return next '["again"]'; end if;
 end$$;
 
-create function "telepathine".release_6(doomed text[], relieved text[], now_ms bigint) returns setof json language plpgsql as $$
+create function "telepathine".release_7(doomed text[], relieved text[], now_ms bigint) returns setof json language plpgsql as $$
 begin
   if cardinality(doomed) > 0 then
     return query with promoted as (
       update jobs set state = 'ready' where token = any(doomed) and state || '' in ('blocked')
-        and expires is distinct from 9007199254740991 returning service, case when rank >= 11 then mirror_6(id, rank, state) end)
+        and expires is distinct from 9007199254740991 returning service, case when rank >= 11 then mirror_7(id, rank, state) end)
     select json_build_array('ready', service) from promoted group by service;
     relieved := relieved || doomed;
   end if;
   if cardinality(relieved) > 0 then
-    return query select * from promote_6(
+    return query select * from promote_7(
       array(select token from jobs where token = any(relieved) and state || '' in ('blocked')), false, now_ms);
   end if;
 end$$;
 
-create function "telepathine".follow_nudges_6(now_ms bigint) returns setof json language plpgsql as $$
+create function "telepathine".follow_nudges_7(now_ms bigint) returns setof json language plpgsql as $$
 declare
   nudge "telepathine".nudges;
   fate text;
@@ -458,11 +483,11 @@ begin
     end if;
   end loop;
   if cardinality(doomed) + cardinality(relieved) > 0 then
-    return query select * from release_6(doomed, relieved, now_ms);
+    return query select * from release_7(doomed, relieved, now_ms);
   end if;
 end$$;
 
-create function "telepathine".forget_6(tokens text[], room integer, now_ms bigint) returns setof json language plpgsql as $$
+create function "telepathine".forget_7(tokens text[], room integer, now_ms bigint) returns setof json language plpgsql as $$
 declare
   job record;
   removed integer;
@@ -511,13 +536,13 @@ begin
   superseded as (delete from failures where token = any(array(select token from gone where state = 'done')))
   delete from losses where id = any(array(select id from gone where attempt > 1 or turn > 1));
   if cardinality(doomed) + cardinality(relieved) > 0 then
-    return query select * from release_6(
+    return query select * from release_7(
       array(select token from jobs where token = any(doomed) for update skip locked),
       array(select token from jobs where token = any(relieved) for update skip locked), now_ms);
   end if;
 end$$;
 
-create function "telepathine".parse_6(list jsonb, now_ms bigint) returns "telepathine".inbox[] language plpgsql as $$
+create function "telepathine".parse_7(list jsonb, now_ms bigint) returns "telepathine".inbox[] language plpgsql as $$
 begin
   return array(
     select (nextval('serials'), token, service, bytes, rank, is_keyed, now_ms + 1 + nullif(delay, 0), predecessors,
@@ -526,7 +551,7 @@ begin
       delay bigint, predecessors text[], expires bigint, blob text, grp text));
 end$$;
 
-create function "telepathine".unstage_6(out staged "telepathine".inbox[], out has_more boolean) returns record language plpgsql as $$
+create function "telepathine".unstage_7(out staged "telepathine".inbox[], out has_more boolean) returns record language plpgsql as $$
 declare
   job "telepathine".inbox;
   ids bigint[] := '{}';
@@ -543,7 +568,7 @@ begin
   has_more := cardinality(staged) = 1000 or bytes_left <= 0;
 end$$;
 
-create function "telepathine".link_6(job "telepathine".inbox, now_ms bigint) returns setof json language plpgsql as $$
+create function "telepathine".link_7(job "telepathine".inbox, now_ms bigint) returns setof json language plpgsql as $$
 declare
   unknown text;
   must_wait boolean;
@@ -563,11 +588,11 @@ begin
   if unknown is not null then return next json_build_array('orphan', job.token, job.id, job.service, unknown); end if;
   if must_wait and (job.due > now_ms) is not true and (job.expires > now_ms) is not false then
     update jobs set state = 'blocked', due = least(expires, now_ms + 200) where token = job.token
-    returning case when rank >= 11 then mirror_6(id, rank, state) end into unused;
+    returning case when rank >= 11 then mirror_7(id, rank, state) end into unused;
   end if;
 end$$;
 
-create function "telepathine".admit_6(staged "telepathine".inbox[], added "telepathine".inbox[], may_postpone boolean, now_ms bigint) returns setof json language plpgsql as $$
+create function "telepathine".admit_7(staged "telepathine".inbox[], added "telepathine".inbox[], may_postpone boolean, now_ms bigint) returns setof json language plpgsql as $$
 declare
   batch "telepathine".inbox[] := staged || added;
   job "telepathine".inbox;
@@ -578,7 +603,7 @@ begin
   expired := array(select token from jobs where token = any(array(select token from unnest(batch) where is_keyed)) and state || '' in ('done', 'failed') and due + 0 <= now_ms);
   if cardinality(expired) > 0 then
     perform from counters where name = 'sweep' for update;
-    return query select * from forget_6(array(select token from jobs where token = any(expired) and state || '' in ('done', 'failed') and due + 0 <= now_ms),
+    return query select * from forget_7(array(select token from jobs where token = any(expired) and state || '' in ('done', 'failed') and due + 0 <= now_ms),
       case when may_postpone then 2621 else 2147483647 end, now_ms);
     if may_postpone and cardinality(array(select token from jobs where token = any(expired) and state || '' in ('done', 'failed') and due + 0 <= now_ms)) > 0 then
       insert into inbox select * from unnest(staged);
@@ -601,22 +626,23 @@ begin
     insert into grouped (id, rank, state, token, service, grp)
     select id, rank, case when due > now_ms then 'delayed' else 'ready' end, token, service, substr(given.staged_predecessors[1], 2)
     from unnest(batch) given where rank >= 33 and (cardinality(stored) = cardinality(batch) or id = any(stored));
+    perform reopen_7(stored);
   end if;
 
   if cardinality(stored) < cardinality(batch) then
     for job in select * from unnest(batch) where id <> all(stored) loop
-      if job.blob is not null then perform expire_blob_6(job.blob); end if;
+      if job.blob is not null then perform expire_blob_7(job.blob); end if;
       return next json_build_array('dropped', job.token, job.id);
     end loop;
   end if;
   for job in select * from unnest(batch) where predecessors is not null and id = any(stored) loop
-    return query select * from link_6(job, now_ms);
+    return query select * from link_7(job, now_ms);
   end loop;
   return query select json_build_array('ready', service) from unnest(batch)
   where cardinality(stored) = cardinality(batch) or id = any(stored) group by service;
 end$$;
 
-create function "telepathine".place_6(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".place_7(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -636,7 +662,7 @@ begin
   return next to_json(concat_ws(' ', server, current_database(), 'jobs'::regclass::oid));
 end$$;
 
-create function "telepathine".stage_6(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".stage_7(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -653,26 +679,26 @@ declare
   unknown text[];
 begin
   if not exists(select from processes where id = (args->>'process')::uuid) then
-    if args->'place' is distinct from (select it::jsonb from place_6(null, null) it) then
+    if args->'place' is distinct from (select it::jsonb from place_7(null, null) it) then
       raise using message = 'client must be connected to the database in which the queue is open, got '
         || current_database();
     end if;
   end if;
-  if payload is not null then perform write_blob_6(args->'jobs'->0->>'blob', args, payload, null); end if;
+  if payload is not null then perform write_blob_7(args->'jobs'->0->>'blob', args, payload, null); end if;
   if (args->'piece' is not null) then return; end if;
-  perform raise_serials_6();
+  perform raise_serials_7();
   if args->'jobs'->0->'id' is not null then
-    job.token := dedupe_6(args->'jobs'->0, true, (extract(epoch from clock_timestamp()) * 1000)::bigint);
+    job.token := dedupe_7(args->'jobs'->0, true, (date_part('epoch', clock_timestamp()) * 1000)::bigint);
     insert into nudges (id, token, made_by) values (nextval('serials'), job.token, txid_current());
     return next to_json(job.token);
     return;
   end if;
-  job := (parse_6(args->'jobs', (extract(epoch from clock_timestamp()) * 1000)::bigint))[1];
+  job := (parse_7(args->'jobs', (date_part('epoch', clock_timestamp()) * 1000)::bigint))[1];
   if job.is_keyed then
     select * into earlier from jobs where token = job.token;
-    if earlier.state = 'failed' and earlier.due > (extract(epoch from clock_timestamp()) * 1000)::bigint then
+    if earlier.state = 'failed' and earlier.due > (date_part('epoch', clock_timestamp()) * 1000)::bigint then
       return next json_build_array('finished', null, earlier.outcome);
-      if job.blob is not null then perform expire_blob_6(job.blob); end if;
+      if job.blob is not null then perform expire_blob_7(job.blob); end if;
       return;
     elsif earlier.state in ('ready', 'delayed', 'blocked') then
       return next json_build_array('waiting', case when earlier.state = 'delayed' then earlier.due end, earlier.bytes);
@@ -693,9 +719,9 @@ begin
   return query select to_json(other) from unnest(unknown) other;
 end$$;
 
-create function "telepathine".dedupe_6(given jsonb, may_wait boolean, now_ms bigint) returns text language plpgsql as $$
+create function "telepathine".dedupe_7(given jsonb, may_wait boolean, now_ms bigint) returns text language plpgsql as $$
 declare
-  job "telepathine".inbox := (parse_6(jsonb_build_array(given), now_ms))[1];
+  job "telepathine".inbox := (parse_7(jsonb_build_array(given), now_ms))[1];
   latest "telepathine".dedupes;
   waiting "telepathine".jobs;
   running text;
@@ -742,14 +768,15 @@ begin
       delete from losses where id = waiting.id;
       delete from blobs where id = 'error-' || waiting.id;
     end if;
-    if latest.blob is not null then perform expire_blob_6(latest.blob); end if;
+    if latest.blob is not null then perform expire_blob_7(latest.blob); end if;
   else
-    if job.blob is not null then perform expire_blob_6(job.blob); end if;
+    if job.blob is not null then perform expire_blob_7(job.blob); end if;
     return waiting.token;
   end if;
   if job.rank >= 33 then
     insert into grouped (id, rank, state, token, service, grp)
     select id, rank, state, token, service, substr(job.staged_predecessors[1], 2) from jobs where token = job.token;
+    perform reopen_7(array[waiting.id, job.id]);
   end if;
   update dedupes set token = job.token, earlier = latest.earlier, attempts = (given->'attempts')::integer,
     expires = job.expires, blob = job.blob, due = coalesce(job.due, now_ms) + 60000
@@ -757,7 +784,7 @@ begin
   return job.token;
 end$$;
 
-create function "telepathine".try_insert_ids_6(ids text[]) returns boolean language plpgsql set lock_timeout = '1ms' as $$
+create function "telepathine".try_insert_ids_7(ids text[]) returns boolean language plpgsql set lock_timeout = '1ms' as $$
 begin
   insert into dedupes (id, due) select it, 0 from unnest(ids) it order by it on conflict do nothing;
   return true;
@@ -765,7 +792,7 @@ exception when lock_not_available then
   return false;
 end$$;
 
-create function "telepathine".dedupe_some_6(list jsonb, now_ms bigint) returns setof json language plpgsql as $$
+create function "telepathine".dedupe_some_7(list jsonb, now_ms bigint) returns setof json language plpgsql as $$
 declare
   missing text[] := array(select it->>'id' from jsonb_array_elements(list) it
     where (select true from dedupes where id = it->>'id') is null);
@@ -773,14 +800,14 @@ declare
   kept text;
   timeouts integer := 0;
 begin
-  if cardinality(missing) > 0 and try_insert_ids_6(missing) then missing := '{}'; end if;
+  if cardinality(missing) > 0 and try_insert_ids_7(missing) then missing := '{}'; end if;
   for given in select it, at - 1 as at from jsonb_array_elements(list) with ordinality listed(it, at) loop
     kept := null;
-    if given.it->>'id' = any(missing) and not try_insert_ids_6(array[given.it->>'id']) then
+    if given.it->>'id' = any(missing) and not try_insert_ids_7(array[given.it->>'id']) then
       timeouts := timeouts + 1;
     else
       perform from dedupes where id = given.it->>'id' for update skip locked;
-      if found then kept := dedupe_6(given.it, false, now_ms); end if;
+      if found then kept := dedupe_7(given.it, false, now_ms); end if;
     end if;
     return next json_build_array('deduped', given.at, kept);
     if kept is not null then return next json_build_array('ready', given.it->'service'); end if;
@@ -788,7 +815,7 @@ begin
   end loop;
 end$$;
 
-create function "telepathine".sweep_ids_6(now_ms bigint) returns boolean language plpgsql as $$
+create function "telepathine".sweep_ids_7(now_ms bigint) returns boolean language plpgsql as $$
 declare
   ids text[] := array(select id from dedupes where due <= now_ms order by due limit 1000 for update skip locked);
 begin
@@ -800,8 +827,9 @@ begin
   return cardinality(ids) = 1000;
 end$$;
 
-create function "telepathine".mirror_6(job_id bigint, job_rank smallint, job_state text) returns boolean language plpgsql as $$
+create function "telepathine".mirror_7(job_id bigint, job_rank smallint, job_state text) returns boolean language plpgsql as $$
 begin
+  perform reopen_7(array[job_id]);
   if job_state in ('done', 'failed') then
     delete from grouped where id = job_id;
   else
@@ -810,22 +838,23 @@ begin
   return found;
 end$$;
 
-create function "telepathine".mirror_all_6(job_ids bigint[], job_state text) returns void language plpgsql as $$
+create function "telepathine".mirror_all_7(job_ids bigint[], job_state text) returns void language plpgsql as $$
 begin
   if job_state in ('done', 'failed') then
+    perform reopen_7(job_ids);
     delete from grouped where id = any(job_ids);
   else
     update grouped set state = job_state where id = any(job_ids);
   end if;
 end$$;
 
-create function "telepathine".limits_differ_6(name bytea, share "telepathine".shares) returns boolean language plpgsql as $$
+create function "telepathine".limits_differ_7(name bytea, share "telepathine".shares) returns boolean language plpgsql as $$
 begin
   return exists(select from shares where service = name
     and (concurrency, group_concurrency) is distinct from (share.concurrency, share.group_concurrency));
 end$$;
 
-create function "telepathine".keep_slot_6(job "telepathine".jobs, now_ms bigint) returns void language plpgsql as $$
+create function "telepathine".keep_slot_7(job "telepathine".jobs, now_ms bigint) returns void language plpgsql as $$
 begin
   if not exists(select from shares where service = job.service and coalesce(concurrency, group_concurrency) is not null)
   then return; end if;
@@ -836,37 +865,27 @@ begin
   on conflict (service, token) do update set grp = excluded.grp, holder = excluded.holder, expires = excluded.expires;
 end$$;
 
-create function "telepathine".vacancies_6(share "telepathine".shares) returns bigint language plpgsql as $$
+create function "telepathine".vacancies_7(share "telepathine".shares) returns bigint language plpgsql as $$
 begin
   if share.concurrency is null then return null; end if;
   return share.concurrency - (select count(*) from (
-    select from jobs where state = 'held' and service = share.service limit share.concurrency) held)
-    - (select count(*) from vacating where service = share.service and expires > (extract(epoch from clock_timestamp()) * 1000)::bigint);
+    select from takers, lateral (select from jobs
+      where state = 'held' and holder = takers.holder and service = share.service offset 0) listed
+    where service = share.service
+    union all select from jobs where state = 'held' and holder < 'ffffffff-0000-0000-0000-000000000000' and service = share.service
+    limit share.concurrency) held)
+    - (select count(*) from vacating where service = share.service and expires > (date_part('epoch', clock_timestamp()) * 1000)::bigint);
 end$$;
 
-create function "telepathine".group_vacancies_6(share "telepathine".shares, name text) returns integer language plpgsql as $$
+create function "telepathine".group_vacancies_7(share "telepathine".shares, name text) returns integer language plpgsql as $$
 begin
   if share.group_concurrency is null or coalesce(name, '') = '' then return 1000; end if;
   return share.group_concurrency - (select count(*) from (
     select from grouped where service = share.service and grp = name collate "C" and state = 'held'
-    limit share.group_concurrency) held) - (select count(*) from vacating where service = share.service and expires > (extract(epoch from clock_timestamp()) * 1000)::bigint and grp = name collate "C");
+    limit share.group_concurrency) held) - (select count(*) from vacating where service = share.service and expires > (date_part('epoch', clock_timestamp()) * 1000)::bigint and grp = name collate "C");
 end$$;
 
-create function "telepathine".skip_full_6(share "telepathine".shares, at_rank integer, from_group text, to_group text) returns text language plpgsql as $$
-begin
-  return coalesce((
-    select case when gap.has_job then previous else grp end from (
-      select grp, lag(grp, 1, from_group collate "C") over (order by grp) as previous,
-        lead(grp) over (order by grp) is null as is_last
-      from grouped where service = share.service and state = 'held'
-        and grp > from_group collate "C" and grp <= to_group collate "C"
-      group by grp having count(*) >= share.group_concurrency) full_group
-    left join lateral (select true as has_job from grouped where service = share.service and state = 'ready'
-      and rank = at_rank and grp > previous and grp < full_group.grp order by grp limit 1) gap on true
-    where gap.has_job or is_last order by grp limit 1), from_group);
-end$$;
-
-create function "telepathine".has_open_group_6(share "telepathine".shares) returns boolean language plpgsql as $$
+create function "telepathine".has_open_group_7(share "telepathine".shares) returns boolean language plpgsql as $$
 declare
   at_rank smallint := 0;
   at_group text collate "C" := '';
@@ -879,12 +898,12 @@ begin
         and rank > at_rank and rank >= 33 order by rank, grp limit 1;
       if not found then return false; end if;
     end if;
-    if group_vacancies_6(share, at_group) > 0 then return true; end if;
-    at_group := skip_full_6(share, at_rank, at_group, '~');
+    if group_vacancies_7(share, at_group) > 0 then return true; end if;
+    at_group := skip_full_7(share, at_rank, at_group, '~');
   end loop;
 end$$;
 
-create function "telepathine".take_turns_6(name bytea, share "telepathine".shares, allowed bigint, also_claimed text, inout bytes_left integer,
+create function "telepathine".take_turns_7(name bytea, share "telepathine".shares, allowed bigint, also_claimed text, inout bytes_left integer,
   out places tid[], out ids bigint[]) returns record language plpgsql as $$
 declare
   stored_turns text[] := (select turns from shares where service = name);
@@ -929,9 +948,9 @@ begin
         has_wrapped := has_wrapped or at_group is null;
         at_group := coalesce(at_group, '');
         after_id := 0;
-        vacant := group_vacancies_6(share, at_group) - cardinality(array_positions(claimed, at_group));
+        vacant := group_vacancies_7(share, at_group) - cardinality(array_positions(claimed, at_group));
         if vacant <= 0 then
-          at_group := skip_full_6(share, at_rank + 33, at_group,
+          at_group := skip_full_7(share, at_rank + 33, at_group,
             case when has_wrapped then final_group else '~' end);
         end if;
       else
@@ -969,7 +988,66 @@ begin
   end if;
 end$$;
 
-create function "telepathine".find_head_6(name bytea, inout floors bigint[], out head_rank integer, out head_id bigint, out passed bigint) returns record language plpgsql as $$
+create function "telepathine".walk_full_7(share "telepathine".shares, at_rank integer, from_group text, to_group text, most integer,
+  out highest text, out passed integer) returns record language plpgsql as $$
+begin
+  with recursive walk(reached) as (
+    select from_group collate "C"
+    union all select following.grp from walk, lateral (select grp from grouped where service = share.service and state = 'ready' and rank = at_rank
+      and grp > reached and grp <= to_group collate "C" order by grp limit 1) following
+    where (select count(*) from (select from grouped where service = share.service
+  and grp = following.grp and state = 'held' limit share.group_concurrency) held) >= share.group_concurrency)
+  select max(reached), count(*) - 1 into highest, passed from (select reached from walk limit most + 1) it;
+end$$;
+
+create function "telepathine".skip_full_7(share "telepathine".shares, at_rank integer, from_group text, to_group text) returns text language plpgsql as $$
+declare
+  now_ms bigint := (date_part('epoch', clock_timestamp()) * 1000)::bigint;
+  walked record := walk_full_7(share, at_rank, from_group, to_group, 4);
+  first_group text collate "C" := walked.highest;
+  last_group text collate "C";
+  opening record;
+begin
+  if walked.passed < 4 then return first_group; end if;
+  select least(highest, to_group collate "C") into last_group from full_ranges
+  where service = share.service and rank = at_rank and lowest <= first_group and highest > first_group
+    and group_concurrency = share.group_concurrency and expires between now_ms and (date_part('epoch', clock_timestamp()) * 1000)::bigint + 1000
+  order by lowest desc limit 1;
+  if not found then
+    walked := walk_full_7(share, at_rank, first_group, to_group, null);
+    if walked.passed >= 50 then
+      delete from full_ranges where ctid = any(array(select ctid from full_ranges where service = share.service and expires < now_ms for update skip locked));
+      insert into full_ranges values (share.service, at_rank, from_group, txid_current(), walked.highest,
+        share.group_concurrency, (date_part('epoch', clock_timestamp()) * 1000)::bigint + 1000) on conflict do nothing;
+    end if;
+    return walked.highest;
+  end if;
+  for opening in select ctid, grp from openings
+    where service = share.service and grp > first_group and grp <= last_group order by grp
+  loop
+    if not (select count(*) from (select from grouped where service = share.service
+  and grp = opening.grp and state = 'held' limit share.group_concurrency) held) >= share.group_concurrency then
+      if exists(select from grouped where service = share.service and state = 'ready' and rank = at_rank and grp = opening.grp) then
+        return coalesce((select grp from grouped where service = share.service and state = 'ready' and rank = at_rank and grp > first_group and grp < opening.grp
+          order by grp desc limit 1), first_group);
+      end if;
+      continue when exists(select from generate_series(33, 43) other
+        where (select true from grouped where service = share.service and state = 'ready' and rank = other and grp = opening.grp limit 1));
+    end if;
+    delete from openings where ctid = any(array(select ctid from openings where ctid = opening.ctid for update skip locked));
+  end loop;
+  return last_group;
+end$$;
+
+create function "telepathine".reopen_7(job_ids bigint[]) returns void language plpgsql as $$
+begin
+  if (select true from full_ranges order by service limit 1) is null then return; end if;
+  insert into openings select service, grp, txid_current(), (date_part('epoch', clock_timestamp()) * 1000)::bigint + 3000 from grouped
+  where id = any(job_ids) and (select true from full_ranges where service = grouped.service limit 1)
+  on conflict do nothing;
+end$$;
+
+create function "telepathine".find_head_7(name bytea, inout floors bigint[], out head_rank integer, out head_id bigint, out passed bigint) returns record language plpgsql as $$
 declare
   ready_index oid := 'jobs_ready'::regclass;
   newest bigint;
@@ -994,7 +1072,7 @@ begin
   end loop;
 end$$;
 
-create function "telepathine".take_6(me uuid, taker uuid, wants jsonb, has_turn boolean, now_ms bigint) returns setof json language plpgsql as $$
+create function "telepathine".take_7(me uuid, wants jsonb, has_turn boolean, now_ms bigint) returns setof json language plpgsql as $$
 declare
   want record;
   job record;
@@ -1021,11 +1099,11 @@ begin
   overdue := array(select late.token from jsonb_to_recordset(wants) as given(service bytea), lateral (
     select token from jobs where service = given.service and state in ('delayed', 'blocked') and due <= now_ms
     order by due, id limit 1000 for update skip locked) late limit 1000);
-  if cardinality(overdue) > 0 then return query select * from promote_6(overdue, true, now_ms); end if;
+  if cardinality(overdue) > 0 then return query select * from promote_7(overdue, true, now_ms); end if;
 
   for want in select given.*, quarantined.id is not null as is_quarantining,
       coalesce(lowest.rank >= 33, false) as has_groups
-    from jsonb_to_recordset(wants) as given(at integer, service bytea, count bigint, floors bigint[])
+    from jsonb_to_recordset(wants) as given(at integer, service bytea, count bigint, floors bigint[], taker uuid)
     left join lateral (select rank from jobs where service = given.service and state = 'ready' and rank >= 11
       order by rank desc, id desc limit 1) lowest on true
     left join lateral (select rank, id from jobs
@@ -1045,7 +1123,7 @@ begin
         where service = want.service and state in ('delayed', 'blocked') and due > now_ms order by due, id limit 1));
     end if;
     if next_due is not null then return next json_build_array('later', want.at, greatest(next_due - now_ms, 1)); end if;
-    head := find_head_6(want.service, want.floors);
+    head := find_head_7(want.service, want.floors);
     if head.floors is not null then return next json_build_array('floors', want.at, head.floors, head.passed); end if;
     has_quarantined := want.is_quarantining and has_turn;
     continue when head.head_id is null and not has_quarantined and not want.has_groups;
@@ -1060,8 +1138,8 @@ begin
       if coalesce(share.concurrency, share.group_concurrency) is not null then
         is_shared := true;
         return next json_build_array('limited', want.at);
-        continue when vacancies_6(share) <= 0;
-        continue when head.head_id is null and not has_quarantined and not has_open_group_6(share);
+        continue when vacancies_7(share) <= 0;
+        continue when head.head_id is null and not has_quarantined and not has_open_group_7(share);
       end if;
     end if;
     allowed := least(want.count, rows_left);
@@ -1089,7 +1167,7 @@ begin
         return next json_build_array('later', want.at, 5);
         continue;
       end if;
-      vacant := vacancies_6(share);
+      vacant := vacancies_7(share);
       continue when vacant <= 0;
       allowed := least(allowed, vacant);
     end if;
@@ -1100,8 +1178,8 @@ begin
     if has_quarantined then
       select ctid, id, token, length(bytes) as size into job from jobs
       where service = want.service and state = 'ready' and rank between 11 and 32 and not exists(select from rules where service = want.service
-          and (is_paused or (per_second is not null and gap is null) or limits_differ_6(service, share)))
-        and group_vacancies_6(share, (select grp from grouped where id = jobs.id)) > 0
+          and (is_paused or (per_second is not null and gap is null) or limits_differ_7(service, share)))
+        and group_vacancies_7(share, (select grp from grouped where id = jobs.id)) > 0
       order by rank, id limit 1 for update skip locked;
       has_quarantined := found;
     end if;
@@ -1115,9 +1193,9 @@ begin
     end if;
     last_rank := case when want.floors is null then 10 else head.head_rank end;
     if want.has_groups then
-      picked := take_turns_6(want.service, share, allowed - cardinality(places), quarantined_group, bytes_left);
+      picked := take_turns_7(want.service, share, allowed - cardinality(places), quarantined_group, bytes_left);
       if not exists(select from rules where service = want.service
-          and (is_paused or (per_second is not null and gap is null) or limits_differ_6(service, share))) then
+          and (is_paused or (per_second is not null and gap is null) or limits_differ_7(service, share))) then
         places := places || picked.places;
         indexed_ids := picked.ids || indexed_ids;
         bytes_left := picked.bytes_left;
@@ -1126,7 +1204,7 @@ begin
       for job in select ctid, length(bytes) as size from jobs
         where service = want.service and state = 'ready' and (rank, id) >= (head.head_rank, head.head_id)
           and rank <= last_rank and not exists(select from rules where service = want.service
-          and (is_paused or (per_second is not null and gap is null) or limits_differ_6(service, share)))
+          and (is_paused or (per_second is not null and gap is null) or limits_differ_7(service, share)))
         order by rank, id limit allowed - cardinality(places) for update skip locked
       loop
         places := array_append(places, job.ctid);
@@ -1135,15 +1213,16 @@ begin
       end loop;
     end if;
     taken := cardinality(places);
+    if taken > 0 then insert into takers values (want.service, want.taker) on conflict do nothing; end if;
     return query with held as (
-      update jobs set state = 'held', holder = taker, turn = turn + 1,
+      update jobs set state = 'held', holder = want.taker, turn = turn + 1,
         is_parked = rank between 11 and 32,
         due = case when rank between 11 and 32 then now_ms else due end
       where ctid = any(places)
       returning rank, id, token, turn, attempt, is_doubtful, bytes)
     select json_build_array('job', want.at, token, id, turn, attempt, is_doubtful, gap is not null, bytes)
     from held order by case when want.has_groups then array_position(indexed_ids, id) end, rank, id;
-    if indexed_ids is not null then perform mirror_all_6(indexed_ids, 'held'); end if;
+    if indexed_ids is not null then perform mirror_all_7(indexed_ids, 'held'); end if;
     rows_left := rows_left - taken;
     if gap is not null and taken > 0 then
       update rules set last_start = first_start + (taken - 1) * gap, last_taker = me where service = want.service;
@@ -1155,7 +1234,7 @@ begin
   end loop;
 end$$;
 
-create function "telepathine".vacate_6(tokens text[]) returns setof json language plpgsql as $$
+create function "telepathine".vacate_7(tokens text[]) returns setof json language plpgsql as $$
 begin
   return query with freed as (delete from vacating where ctid = any(array(
     select (select ctid from vacating where service = jobs.service and token = jobs.token for update skip locked)
@@ -1163,17 +1242,17 @@ begin
   select json_build_array('ready', service) from freed group by service;
 end$$;
 
-create function "telepathine".let_go_6(tokens text[]) returns setof json language plpgsql as $$
+create function "telepathine".let_go_7(tokens text[]) returns setof json language plpgsql as $$
 declare
   ended text[];
 begin
-  return query select * from vacate_6(tokens);
+  return query select * from vacate_7(tokens);
   with it as (update jobs set expires = null where token = any(tokens) and state || '' in ('failed') and holder is not null
     returning token) select array_agg(token) into ended from it;
-  if ended is not null then return query select * from nudge_6(ended); end if;
+  if ended is not null then return query select * from nudge_7(ended); end if;
 end$$;
 
-create function "telepathine".change_6(me uuid, changes jsonb, keep bigint, now_ms bigint) returns setof json language plpgsql as $$
+create function "telepathine".change_7(changes jsonb, keep bigint, now_ms bigint) returns setof json language plpgsql as $$
 declare
   given record;
   job record;
@@ -1192,11 +1271,11 @@ begin
       and state || '' in ('held', 'ready', 'delayed', 'blocked') returning token, id, rank)
   select coalesce(array_agg(token), '{}'), array_agg(id) filter (where rank >= 11)
   into settled, indexed_ids from ended;
-  if indexed_ids is not null then perform mirror_all_6(indexed_ids, 'done'); end if;
+  if indexed_ids is not null then perform mirror_all_7(indexed_ids, 'done'); end if;
   if cardinality(settled) < cardinality(finished) then
     return query select json_build_array('answer', token, 'dead') from jobs
     where token = any(finished) and id + 0 = (finishes->token->'id')::bigint and state || '' in ('dead');
-    return query select * from let_go_6(finished);
+    return query select * from let_go_7(finished);
   end if;
 
   if cardinality(finished) = jsonb_array_length(changes) then changes := '[]'; end if;
@@ -1205,20 +1284,20 @@ begin
     where kind <> 'finish' order by token collate "C"
   loop
     select state, service, attempt into job from jobs where token = given.token and id + 0 = given.id
-      and turn = given.turn and holder = coalesce(given.holder, me) and state || '' in ('held', 'ready') for update;
+      and turn = given.turn and holder = given.holder and state || '' in ('held', 'ready') for update;
     if not found then
-      if given.kind in ('bury', 'requeue') then return query select * from let_go_6(array[given.token]); end if;
-      if given.kind = 'vacate' then return query select * from vacate_6(array[given.token]); end if;
+      if given.kind in ('bury', 'requeue') then return query select * from let_go_7(array[given.token]); end if;
+      if given.kind = 'vacate' then return query select * from vacate_7(array[given.token]); end if;
       continue;
     elsif given.kind = 'bury' then
       update jobs set state = 'dead', outcome = given.outcome, holder = null where token = given.token
-      returning case when rank >= 11 then mirror_6(id, rank, state) end into unused;
+      returning case when rank >= 11 then mirror_7(id, rank, state) end into unused;
       settled := array_append(settled, given.token);
       if job.attempt > 1 then delete from blobs where id = 'error-' || given.id; end if;
     elsif given.kind = 'requeue' then
       update jobs set state = case when given.delay > 0 then 'delayed' else 'ready' end, holder = null,
         due = now_ms + 1 + given.delay, attempt = given.attempt where token = given.token
-      returning case when rank >= 11 then mirror_6(id, rank, state) end into unused;
+      returning case when rank >= 11 then mirror_7(id, rank, state) end into unused;
       if given.outcome is not null then
         insert into blobs values ('error-' || given.id, now_ms + given.delay + keep, given.outcome)
         on conflict (id) do update set expires = excluded.expires, bytes = excluded.bytes;
@@ -1235,20 +1314,20 @@ begin
         where service = job.service and (is_paused or (per_second is not null and not given.is_paced)));
       if found then return next json_build_array('answer', given.token, 'ready'); end if;
     else
-      answer := case when given.kind = 'check' then (examine_6(given.token, true)).readiness else '"ready"' end;
+      answer := case when given.kind = 'check' then (examine_7(given.token, true)).readiness else '"ready"' end;
       if answer = '"waits"' then
         update jobs set state = 'blocked', holder = null, due = now_ms + 200 where token = given.token
-        returning case when rank >= 11 then mirror_6(id, rank, state) end into unused;
+        returning case when rank >= 11 then mirror_7(id, rank, state) end into unused;
         return next json_build_array('ready', job.service);
       end if;
       return next json_build_array('answer', given.token, answer);
     end if;
   end loop;
   return query select json_build_array('settled', token) from unnest(settled) token;
-  return query select * from nudge_6(settled);
+  return query select * from nudge_7(settled);
 end$$;
 
-create function "telepathine".reconcile_6(lowest uuid, highest uuid, known text[]) returns setof json language plpgsql as $$
+create function "telepathine".reconcile_7(lowest uuid, highest uuid, known text[]) returns setof json language plpgsql as $$
 declare
   strays text[] := array((select token from jobs where holder between lowest and highest and state = 'held'
     limit cardinality(known) + 10000) except select unnest(known));
@@ -1257,17 +1336,17 @@ begin
     update jobs set state = 'ready', holder = null where token = any(array(
       select token from jobs where token = any(strays) and state || '' in ('held')
         and holder between lowest and highest for update skip locked))
-    returning service, case when rank >= 11 then mirror_6(id, rank, state) end)
+    returning service, case when rank >= 11 then mirror_7(id, rank, state) end)
   select json_build_array('ready', service) from freed group by service;
   return query select json_build_array('cancelled', token, id) from jobs
   where token = any(known) and state || '' in ('failed') and holder is not null;
   if found then
-    update jobs set expires = (extract(epoch from clock_timestamp()) * 1000)::bigint + 10000 where token = any(array(select token from jobs
+    update jobs set expires = (date_part('epoch', clock_timestamp()) * 1000)::bigint + 10000 where token = any(array(select token from jobs
       where token = any(known) and state || '' in ('failed') and expires is not null for update skip locked));
   end if;
 end$$;
 
-create function "telepathine".renew_6(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".renew_7(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1279,14 +1358,15 @@ set enable_sort = off
 set enable_incremental_sort = off
 as $$
 begin
-  insert into "telepathine".processes as old (id, peers, expires)
-  values ((args->>'process')::uuid, array(select jsonb_array_elements_text(args->'peers')), (extract(epoch from clock_timestamp()) * 1000)::bigint + 10000)
-  on conflict (id) do update
-  set expires = excluded.expires, peers = case when args->'peers' is null then old.peers else excluded.peers end;
-  perform restore_6();
+  insert into "telepathine".processes as old values ((args->>'process')::uuid,
+    array(select jsonb_array_elements_text(args->'peers')), (date_part('epoch', clock_timestamp()) * 1000)::bigint + 10000,
+    (date_part('epoch', clock_timestamp()) * 1000)::bigint - coalesce((args->'behind')::bigint, 0))
+  on conflict (id) do update set expires = excluded.expires, fence = excluded.fence,
+    peers = case when args->'peers' is null then old.peers else excluded.peers end;
+  perform restore_7();
 end$$;
 
-create function "telepathine".evict_6(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".evict_7(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1307,7 +1387,7 @@ declare
   requests bigint[];
 begin
   perform from fences where process = gone for update;
-  update processes set peers = '{}' where id = gone and (why <> 'expired' or expires <= (extract(epoch from clock_timestamp()) * 1000)::bigint);
+  update processes set peers = '{}' where id = gone and (why <> 'expired' or expires <= (date_part('epoch', clock_timestamp()) * 1000)::bigint);
   if not found and exists(select from processes where id = gone) then return; end if;
   held := array(select token from jobs where holder between gone and (left(gone::text, -4) || 'ffff')::uuid and state = 'held' limit 1000);
   select coalesce(array_agg(token), '{}'), array_agg(id) filter (where is_lost),
@@ -1321,7 +1401,7 @@ begin
       rank = case when id = any(lost) and (select true from losses where losses.id = jobs.id)
         then mod(rank, 11) + 11 * case when id = last_begun then 1 else 2 end
         else rank end
-    where token = any(tokens) returning service, case when rank >= 11 then mirror_6(id, rank, state) end)
+    where token = any(tokens) returning service, case when rank >= 11 then mirror_7(id, rank, state) end)
   select json_build_array('ready', service) from freed group by service;
   delete from blobs where id = any(array(select 'error-' || it from unnest(lost) it));
   return query with freed as (delete from vacating where ctid = any(array(
@@ -1343,10 +1423,11 @@ begin
   elsif why <> 'refused' then
     delete from processes where id = gone;
     delete from fences where process = gone;
+    delete from takers where holder between gone and (left(gone::text, -4) || 'ffff')::uuid;
   end if;
 end$$;
 
-create function "telepathine".peers_6(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".unlock_7(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1358,10 +1439,13 @@ set enable_sort = off
 set enable_incremental_sort = off
 as $$
 begin
-  return query select to_json(peer) from processes, unnest(peers) peer where expires > (extract(epoch from clock_timestamp()) * 1000)::bigint group by peer;
+  return query delete from locks where ctid = any(array(select ctid from locks
+    where process = (args->>'process')::uuid and id = any(array(select jsonb_array_elements_text(args->'ids')::bigint))
+    for update skip locked))
+  returning to_json(id);
 end$$;
 
-create function "telepathine".sweep_6(now_ms bigint) returns setof json language plpgsql as $$
+create function "telepathine".sweep_7(now_ms bigint) returns setof json language plpgsql as $$
 declare
   expired text[];
   overdue text[];
@@ -1372,22 +1456,24 @@ begin
   update counters set value = nextval('serials') where name = 'serials' and value < nextval('serials') - 1000;
   expired := array(select token from jobs where state in ('done', 'failed') and due <= now_ms - 1500
     order by due limit 2000 for update skip locked);
-  if cardinality(expired) > 0 then return query select * from forget_6(expired, 2621, now_ms); end if;
+  if cardinality(expired) > 0 then return query select * from forget_7(expired, 2621, now_ms); end if;
   delete from failures where token = any(array(select token from failures where due <= now_ms
     order by due limit 2000));
   if found then return next '["unswept"]'; end if;
-  has_blobs := sweep_blobs_6(now_ms - 2 * 1500);
-  if sweep_items_6(now_ms) then return next '["unswept"]'; end if;
-  if sweep_ids_6(now_ms) then return next '["unswept"]'; end if;
+  delete from openings where ctid = any(array(select ctid from openings where expires < now_ms for update skip locked));
+  delete from full_ranges where ctid = any(array(select ctid from full_ranges where expires < now_ms - 60000 for update skip locked));
+  has_blobs := sweep_blobs_7(now_ms - 2 * 1500);
+  if sweep_items_7(now_ms) then return next '["unswept"]'; end if;
+  if sweep_ids_7(now_ms) then return next '["unswept"]'; end if;
   overdue := array(select token from jobs where state in ('delayed', 'blocked') and due <= now_ms
     order by due limit 1000 for update skip locked);
-  if cardinality(overdue) > 0 then return query select * from promote_6(overdue, true, now_ms); end if;
+  if cardinality(overdue) > 0 then return query select * from promote_7(overdue, true, now_ms); end if;
   if cardinality(expired) = 2000 or has_blobs or cardinality(overdue) = 1000 then
     return next '["unswept"]';
   end if;
 end$$;
 
-create function "telepathine".lock_6(me uuid, ended bigint[], tried jsonb, now_ms bigint) returns setof json language plpgsql as $$
+create function "telepathine".lock_7(me uuid, ended bigint[], tried jsonb, now_ms bigint) returns setof json language plpgsql as $$
 declare
   request record;
   head "telepathine".locks;
@@ -1431,7 +1517,7 @@ begin
   end loop;
 end$$;
 
-create function "telepathine".step_6(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".step_7(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1475,45 +1561,44 @@ begin
       if not found then return; end if;
     end if;
     select nextval('serials') > (select value from counters where name = 'serials'),
-      exists(select from processes where id = me and expires > (extract(epoch from clock_timestamp()) * 1000)::bigint + 2000),
+      exists(select from processes where id = me and expires > (date_part('epoch', clock_timestamp()) * 1000)::bigint + 2000),
       (select true from inbox order by id limit 1) is not null,
       (select true from nudges order by id limit 1) is not null
     into is_intact, is_leased, may_have_staged, may_have_nudges;
-    if is_look or is_intact is not true then perform restore_6(); end if;
-    if not is_leased then perform from renew_6(args, null); end if;
+    if is_look or is_intact is not true then perform restore_7(); end if;
+    if not is_leased then perform from renew_7(args, null); end if;
   end if;
-  now_ms := (extract(epoch from clock_timestamp()) * 1000)::bigint;
+  now_ms := (date_part('epoch', clock_timestamp()) * 1000)::bigint;
 
   if may_have_staged then
-    unstaged := unstage_6();
+    unstaged := unstage_7();
     staged := unstaged.staged;
     if unstaged.has_more then return next '["again"]'; end if;
   end if;
   if args->'jobs'->0 is not null then
-    added := parse_6(args->'jobs', now_ms);
+    added := parse_7(args->'jobs', now_ms);
     return next json_build_array('added', added[1].id);
   end if;
   if cardinality(staged) + cardinality(added) > 0 then
-    return query select * from admit_6(staged, added, true, now_ms);
+    return query select * from admit_7(staged, added, true, now_ms);
   end if;
   if (args->'changes' is not null) then
-    return query select * from change_6(me, args->'changes', (args->'keep')::bigint, now_ms);
+    return query select * from change_7(args->'changes', (args->'keep')::bigint, now_ms);
   end if;
-  if (args->'deduped' is not null) then return query select * from dedupe_some_6(args->'deduped', now_ms); end if;
+  if (args->'deduped' is not null) then return query select * from dedupe_some_7(args->'deduped', now_ms); end if;
 
   if is_look then
-    return query select * from reconcile_6(coalesce((args->'compared'->>0)::uuid, me),
-      coalesce((args->'compared'->>1)::uuid, me), array(select jsonb_array_elements_text(args->'held')));
+    return query select * from reconcile_7((args->'compared'->>0)::uuid, (args->'compared'->>1)::uuid,
+      array(select jsonb_array_elements_text(args->'held')));
     return query select json_build_array('lease', id, expires - now_ms) from processes
     where expires < now_ms + 2000 and pg_postmaster_start_time() < now() - interval '10000 ms';
     return query select json_build_array('lease', process, 0) from fences
     where (select true from processes where id = process) is null;
   end if;
-  if (args->'sweeps' is not null) then return query select * from sweep_6(now_ms); end if;
-  if may_have_nudges then return query select * from follow_nudges_6(now_ms); end if;
+  if (args->'sweeps' is not null) then return query select * from sweep_7(now_ms); end if;
+  if may_have_nudges then return query select * from follow_nudges_7(now_ms); end if;
   if (args->'wants' is not null) then
-    return query select * from take_6(me, coalesce((args->>'taker')::uuid, me), args->'wants',
-      (args->'has_turn')::boolean, now_ms);
+    return query select * from take_7(me, args->'wants', (args->'has_turn')::boolean, now_ms);
   end if;
 
   if args->'reads'->0 is not null then
@@ -1536,11 +1621,11 @@ begin
     where (select true from locks where process = me and id = request) is null;
   end if;
   if cardinality(ended) > 0 or (args->'tried_locks' is not null) then
-    return query select * from lock_6(me, ended, args->'tried_locks', now_ms);
+    return query select * from lock_7(me, ended, args->'tried_locks', now_ms);
   end if;
 end$$;
 
-create function "telepathine".has_6(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".has_7(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1556,7 +1641,7 @@ begin
   where coalesce((select true from jobs where token = job), (select true from inbox where token = job limit 1));
 end$$;
 
-create function "telepathine".unstage_tokens_6(tokens text[]) returns "telepathine".inbox[] language plpgsql as $$
+create function "telepathine".unstage_tokens_7(tokens text[]) returns "telepathine".inbox[] language plpgsql as $$
 declare
   staged "telepathine".inbox[];
 begin
@@ -1565,41 +1650,30 @@ begin
   return staged;
 end$$;
 
-create function "telepathine".abort_6(args jsonb, payload bytea) returns setof json language plpgsql
-set search_path = "telepathine", pg_temp
-set lock_timeout = '3s'
-set bytea_output = hex
-set plan_cache_mode = force_generic_plan
-set jit = off
-set enable_seqscan = off
-set enable_bitmapscan = off
-set enable_sort = off
-set enable_incremental_sort = off
-as $$
+create function "telepathine".abort_7(args jsonb, outcome_bytes bytea) returns setof json language plpgsql as $$
 declare
-  now_ms bigint := (extract(epoch from clock_timestamp()) * 1000)::bigint;
+  now_ms bigint := (date_part('epoch', clock_timestamp()) * 1000)::bigint;
   staged "telepathine".inbox[];
   job "telepathine".jobs;
   unused boolean;
 begin
-  perform restore_6();
-  staged := unstage_tokens_6(array[args->>'token']);
-  if staged is not null then return query select * from admit_6(staged, '{}', false, now_ms); end if;
+  staged := unstage_tokens_7(array[args->>'token']);
+  if staged is not null then return query select * from admit_7(staged, '{}', false, now_ms); end if;
   select * into job from jobs where token = args->>'token' for update;
   if not found or job.state in ('done', 'failed') or (job.state = 'dead') <> (args->'is_dead')::boolean then
     return;
   end if;
-  if job.state = 'held' then perform keep_slot_6(job, now_ms); end if;
-  update jobs set state = 'failed', outcome = payload, bytes = null, due = now_ms + (args->'keep')::bigint,
+  if job.state = 'held' then perform keep_slot_7(job, now_ms); end if;
+  update jobs set state = 'failed', outcome = outcome_bytes, bytes = null, due = now_ms + (args->'keep')::bigint,
     expires = case when job.state = 'held' then now_ms + 10000 end
-  where token = job.token returning case when rank >= 11 then mirror_6(id, rank, state) end into unused;
+  where token = job.token returning case when rank >= 11 then mirror_7(id, rank, state) end into unused;
   if job.attempt > 1 then delete from blobs where id = 'error-' || job.id; end if;
   return next json_build_array('aborted', job.bytes, job.holder is not null, args->'at');
   return next json_build_array('settled', job.token);
-  return query select * from nudge_6(array[job.token]);
+  return query select * from nudge_7(array[job.token]);
 end$$;
 
-create function "telepathine".abort_some_6(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".abort_some_7(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1623,10 +1697,10 @@ begin
     select it || jsonb_build_object('at', at)
     from (select *, sum(size) over (order by at) - size as earlier from sized) summed
     where earlier < 1048576 order by it->>'token' collate "C", at);
-  perform restore_6();
-  staged := unstage_tokens_6(array(select it->>'token' from unnest(chosen) it));
+  perform restore_7();
+  staged := unstage_tokens_7(array(select it->>'token' from unnest(chosen) it));
   if staged is not null then
-    return query select * from admit_6(staged, '{}', true, (extract(epoch from clock_timestamp()) * 1000)::bigint);
+    return query select * from admit_7(staged, '{}', true, (date_part('epoch', clock_timestamp()) * 1000)::bigint);
     if exists(select from inbox where id = staged[1].id) then return; end if;
   end if;
   foreach given in array chosen loop
@@ -1638,11 +1712,11 @@ begin
         continue;
       end if;
     end if;
-    return query select * from abort_6(given, (given->>'outcome')::bytea);
+    return query select * from abort_7(given, (given->>'outcome')::bytea);
   end loop;
 end$$;
 
-create function "telepathine".revive_6(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".revive_7(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1659,18 +1733,18 @@ begin
     update jobs set state = 'ready', attempt = 1, outcome = null, rank = mod(rank, 11)
       + case when rank >= 11 and (select true from grouped where grouped.id = jobs.id)
         then 33 else 0 end
-    where token = args->>'token' and state || '' in ('dead') returning id, service, case when rank >= 11 then mirror_6(id, rank, state) end),
+    where token = args->>'token' and state || '' in ('dead') returning id, service, case when rank >= 11 then mirror_7(id, rank, state) end),
   forgotten as (delete from losses where id = (select id from revived))
   select json_build_array('ready', service) from revived;
   if not found then return; end if;
-  return query select * from promote_6(array(select token from jobs
+  return query select * from promote_7(array(select token from jobs
     where token = any(array_append(array(select waiter::text from links where predecessor = args->>'token'
         order by waiter limit 1000), args->>'token'))
       and state || '' in ('ready') and since is not null and expires is distinct from 9007199254740991
-    for update skip locked), true, (extract(epoch from clock_timestamp()) * 1000)::bigint);
+    for update skip locked), true, (date_part('epoch', clock_timestamp()) * 1000)::bigint);
 end$$;
 
-create function "telepathine".rules_6(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".rules_7(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1689,7 +1763,7 @@ begin
   order by service limit 10001;
 end$$;
 
-create function "telepathine".set_rule_6(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".set_rule_7(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1721,7 +1795,7 @@ begin
   return next json_build_array('ready', name);
 end$$;
 
-create function "telepathine".refund_6(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".refund_7(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1737,7 +1811,7 @@ begin
   where service = (args->>'service')::bytea and last_taker = (args->>'process')::uuid and per_second is not null;
 end$$;
 
-create function "telepathine".empty_inbox_6(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".empty_inbox_7(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1749,12 +1823,12 @@ set enable_sort = off
 set enable_incremental_sort = off
 as $$
 declare
-  staged "telepathine".inbox[] := (unstage_6()).staged;
+  staged "telepathine".inbox[] := (unstage_7()).staged;
 begin
-  if cardinality(staged) > 0 then return query select * from admit_6(staged, '{}', true, (extract(epoch from clock_timestamp()) * 1000)::bigint); end if;
+  if cardinality(staged) > 0 then return query select * from admit_7(staged, '{}', true, (date_part('epoch', clock_timestamp()) * 1000)::bigint); end if;
 end$$;
 
-create function "telepathine".depths_6(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".depths_7(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1800,7 +1874,7 @@ begin
   union all select json_build_object('next', args || jsonb_build_object('from', positions)) from rest where positions <> '{}';
 end$$;
 
-create function "telepathine".list_6(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".list_7(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1865,7 +1939,7 @@ begin
   end if;
 end$$;
 
-create function "telepathine".read_6(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".read_7(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1889,7 +1963,7 @@ begin
   end loop;
 end$$;
 
-create function "telepathine".read_group_6(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".read_group_7(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1918,7 +1992,7 @@ begin
   end loop;
 end$$;
 
-create function "telepathine".replace_6(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".replace_7(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1934,7 +2008,7 @@ declare
   next_revision bigint;
   removed_records integer := 0;
 begin
-  perform restore_6();
+  perform restore_7();
   for given in select * from jsonb_to_recordset(args) as replacement(at integer, grp bytea, key bytea, revision bigint,
     bytes bytea, jobs jsonb) order by grp, key, at
   loop
@@ -1953,7 +2027,7 @@ begin
       where grp = given.grp and key = given.key and revision = given.revision returning revision into next_revision;
       continue when not found;
     end if;
-    if given.jobs is not null then insert into inbox select * from unnest(parse_6(given.jobs, (extract(epoch from clock_timestamp()) * 1000)::bigint)); end if;
+    if given.jobs is not null then insert into inbox select * from unnest(parse_7(given.jobs, (date_part('epoch', clock_timestamp()) * 1000)::bigint)); end if;
     return next json_build_array(given.at, next_revision);
   end loop;
   if removed_records > 0 then
@@ -1961,7 +2035,7 @@ begin
   end if;
 end$$;
 
-create function "telepathine".record_changes_6(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".record_changes_7(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -1994,94 +2068,81 @@ begin
   if next_key is not null then return next json_build_object('next', args || jsonb_build_object('from', next_key, 'new_mark', mark)); end if;
 end$$;
 
-create function "telepathine".read_item_6(args jsonb, payload bytea) returns setof json language plpgsql
-set search_path = "telepathine", pg_temp
-set lock_timeout = '3s'
-set bytea_output = hex
-set plan_cache_mode = force_generic_plan
-set jit = off
-set enable_seqscan = off
-set enable_bitmapscan = off
-set enable_sort = off
-set enable_incremental_sort = off
-as $$
+create procedure "telepathine".read_items_7(keys bytea[], inout it text) language plpgsql as $$
+declare
+  pair bytea[]; item text; results text[]; room integer := 2097152;
+  unused text := set_config('enable_seqscan', 'off', true) || set_config('lock_timeout', '3s', true);
+  now_ms bigint := (date_part('epoch', clock_timestamp()) * 1000)::bigint;
 begin
-  return query select json_build_array(0, 'found', revision, expires, bytes) from items
-  where store = (args->>'store')::bytea and key = (args->>'key')::bytea and case when items.expires is null then true else items.expires > (extract(epoch from clock_timestamp()) * 1000)::bigint end;
+  foreach pair slice 1 in array keys loop
+    select concat(revision, ' ', expires, ' ', encode(bytes, 'hex'))
+    into item from "telepathine".items where store = pair[1] and key = pair[2] and (expires > now_ms) is not false;
+    results := array_append(results, item);
+    room := room - coalesce(octet_length(item), 0);
+    exit when room <= 0;
+  end loop;
+  it := array_to_string(results, ',', '');
+  if octet_length(it) > 16384 then
+    commit;
+    perform set_config('tcp_user_timeout', '10000', true);
+  end if;
 end$$;
 
-create function "telepathine".use_items_6(args jsonb, payload bytea) returns setof json language plpgsql
-set search_path = "telepathine", pg_temp
-set lock_timeout = '3s'
-set bytea_output = hex
-set plan_cache_mode = force_generic_plan
-set jit = off
-set enable_seqscan = off
-set enable_bitmapscan = off
-set enable_sort = off
-set enable_incremental_sort = off
-as $$
+create procedure "telepathine".write_items_7(keys bytea[], changes bigint[], payload bytea, inout it text) language plpgsql as $$
 declare
-  given record;
-  stored record;
-  bytes_left integer := 1048576;
-  answered integer := jsonb_array_length(args);
+  unused text;
+  pair bytea[]; item text; results text[]; room integer := 2097152; at integer := 0;
 begin
-  if answered > 1 or args->0->'is_change' is null then
-    for given in select * from jsonb_to_recordset(args)
-      as request(at integer, store bytea, key bytea, is_change boolean) where is_change is null
-    loop
-      select revision, expires, bytes into stored from items where store = given.store and key = given.key and case when items.expires is null then true else items.expires > (extract(epoch from clock_timestamp()) * 1000)::bigint end;
-      return next json_build_array(given.at, 'found', stored.revision, stored.expires, stored.bytes);
-      bytes_left := bytes_left - coalesce(length(stored.bytes), 0);
-      if bytes_left <= 0 then
-        answered := given.at + 1;
-        exit;
-      end if;
-    end loop;
-    if answered = 1 and args->0->'is_change' is null then return; end if;
+  if current_setting('transaction_isolation') <> 'read committed' then
+    commit;
+    set transaction isolation level read committed;
   end if;
-
-  for given in select at, store, key, revision, claim, expires,
-      coalesce(substr(payload, start + 1, size), bytes) as bytes
-    from jsonb_to_recordset(args) as request(at integer, store bytea, key bytea, is_change boolean, revision bigint,
-      claim bigint, expires bigint, start integer, size integer, bytes bytea)
-    where is_change and at < answered order by store, key
-  loop
-    if given.bytes is null then
-      delete from items
-      where store = given.store and key = given.key and revision = coalesce(given.revision, revision) and case when items.claim is null or given.claim <= items.claim then true
-  else items.claim_ends <= (extract(epoch from clock_timestamp()) * 1000)::bigint end and case when items.expires is null then true else items.expires > (extract(epoch from clock_timestamp()) * 1000)::bigint end;
-    elsif given.revision > 0 then
-      update items set revision = txid_current(), expires = given.expires, bytes = given.bytes, claim = null
-      where store = given.store and key = given.key and revision = given.revision and case when items.claim is null or given.claim <= items.claim then true
-  else items.claim_ends <= (extract(epoch from clock_timestamp()) * 1000)::bigint end and case when items.expires is null then true else items.expires > (extract(epoch from clock_timestamp()) * 1000)::bigint end;
+  unused := set_config('enable_seqscan', 'off', true) || set_config('lock_timeout', '3s', true);
+  foreach pair slice 1 in array keys loop
+    at := at + 1;
+    if changes[at][5] is null then
+      delete from "telepathine".items
+      where store = pair[1] and key = pair[2] and revision = coalesce(changes[at][1], revision) and case when items.claim is null or changes[at][2] <= items.claim then true
+  else items.claim_ends <= (date_part('epoch', clock_timestamp()) * 1000)::bigint end and case when items.expires is null then true else items.expires > (date_part('epoch', clock_timestamp()) * 1000)::bigint end;
+    elsif changes[at][1] > 0 then
+      update "telepathine".items
+      set revision = txid_current(), expires = changes[at][3], bytes = substr(payload, changes[at][4]::integer, changes[at][5]::integer), claim = null
+      where store = pair[1] and key = pair[2] and revision = changes[at][1] and case when items.claim is null or changes[at][2] <= items.claim then true
+  else items.claim_ends <= (date_part('epoch', clock_timestamp()) * 1000)::bigint end and case when items.expires is null then true else items.expires > (date_part('epoch', clock_timestamp()) * 1000)::bigint end;
     else
-      insert into items values (given.store, given.key, txid_current(), given.expires, given.bytes)
+      insert into "telepathine".items values (pair[1], pair[2], txid_current(), changes[at][3], substr(payload, changes[at][4]::integer, changes[at][5]::integer))
       on conflict (store, key) do update
       set revision = excluded.revision, expires = excluded.expires, bytes = excluded.bytes
-      where given.revision is null and case when items.claim is null or given.claim <= items.claim then true
-  else items.claim_ends <= (extract(epoch from clock_timestamp()) * 1000)::bigint end or not case when items.expires is null then true else items.expires > (extract(epoch from clock_timestamp()) * 1000)::bigint end;
+      where changes[at][1] is null and case when items.claim is null or changes[at][2] <= items.claim then true
+  else items.claim_ends <= (date_part('epoch', clock_timestamp()) * 1000)::bigint end or not case when items.expires is null then true else items.expires > (date_part('epoch', clock_timestamp()) * 1000)::bigint end;
     end if;
     if found then
-      return next json_build_array(given.at, 'done');
+      results := array_append(results, 'done');
       continue;
     end if;
-    if given.claim is not null and given.revision is not null then
-      update items set claim = given.claim, claim_ends = (extract(epoch from clock_timestamp()) * 1000)::bigint + 1000 where store = given.store and key = given.key and case when items.claim is null or given.claim <= items.claim then true
-  else items.claim_ends <= (extract(epoch from clock_timestamp()) * 1000)::bigint end;
+    if changes[at][2] is not null and changes[at][1] is not null then
+      update "telepathine".items set claim = changes[at][2], claim_ends = (date_part('epoch', clock_timestamp()) * 1000)::bigint + 1000 where store = pair[1] and key = pair[2] and case when items.claim is null or changes[at][2] <= items.claim then true
+  else items.claim_ends <= (date_part('epoch', clock_timestamp()) * 1000)::bigint end;
     end if;
-    if bytes_left <= 0 then
-      return next json_build_array(given.at, 'unread');
+    if room <= 0 then
+      results := array_append(results, 'unread');
     else
-      select revision, expires, bytes into stored from items where store = given.store and key = given.key and case when items.expires is null then true else items.expires > (extract(epoch from clock_timestamp()) * 1000)::bigint end;
-      return next json_build_array(given.at, 'found', stored.revision, stored.expires, stored.bytes);
-      bytes_left := bytes_left - coalesce(length(stored.bytes), 0);
+      select concat(revision, ' ', expires, ' ', encode(bytes, 'hex'))
+    into item from "telepathine".items where store = pair[1] and key = pair[2] and case when items.expires is null then true else items.expires > (date_part('epoch', clock_timestamp()) * 1000)::bigint end;
+    results := array_append(results, item);
+    room := room - coalesce(octet_length(item), 0);
     end if;
   end loop;
+  it := array_to_string(results, ',', '');
+  unused := set_config('client_min_messages', 'warning', true);
+  commit;
+  if octet_length(it) > 16384 then
+    commit;
+    perform set_config('tcp_user_timeout', '10000', true);
+  end if;
 end$$;
 
-create function "telepathine".page_items_6(args jsonb, payload bytea) returns setof json language plpgsql
+create function "telepathine".page_items_7(args jsonb, payload bytea) returns setof json language plpgsql
 set search_path = "telepathine", pg_temp
 set lock_timeout = '3s'
 set bytea_output = hex
@@ -2103,7 +2164,7 @@ declare
   room integer := 1000;
   bytes_left integer := 16777216;
 begin
-  for stored in select key, length(bytes) as size, case when items.expires is null then true else items.expires > (extract(epoch from clock_timestamp()) * 1000)::bigint end as is_live from items
+  for stored in select key, length(bytes) as size, case when items.expires is null then true else items.expires > (date_part('epoch', clock_timestamp()) * 1000)::bigint end as is_live from items
     where store = name and key >= first_key and key < end_key order by store, key
   loop
     if room = 0 or bytes_left <= 0 then
@@ -2121,7 +2182,7 @@ begin
   return next json_build_array(next_key, listed);
 end$$;
 
-create function "telepathine".sweep_items_6(now_ms bigint) returns boolean language plpgsql as $$
+create function "telepathine".sweep_items_7(now_ms bigint) returns boolean language plpgsql as $$
 declare
   stored record;
   room integer := 2000;
@@ -2138,72 +2199,61 @@ begin
   return false;
 end$$;
 
-create function "telepathine".block_refusal_6() returns text language plpgsql as $$
+create procedure "telepathine".enqueue_7(args text, payload bytea, inout it text) language plpgsql as $$
 declare
-  refusal text;
-begin
-  begin commit; exception when invalid_transaction_termination then refusal := sqlerrm; end;
-  return refusal;
-end$$;
-
-create procedure "telepathine".enqueue_6(args text, payload bytea, inout it text) language plpgsql as $$
-declare
-  refusal text;
   given jsonb := args;
   deduped text := given->'jobs'->0->>'id';
 begin
-  begin commit; exception when invalid_transaction_termination then refusal := sqlerrm; end;
   if deduped is null then
-    select json_build_object('isInTransaction', refusal = "telepathine".block_refusal_6(),
-      'unknown', coalesce(json_agg(r) filter (where json_typeof(r) = 'string'), '[]'),
+    select json_build_object('unknown', coalesce(json_agg(r) filter (where json_typeof(r) = 'string'), '[]'),
       'earlier', json_agg(r) filter (where json_typeof(r) = 'array') -> 0)
-    into it from "telepathine".stage_6(given, payload) r;
+    into it from "telepathine".stage_7(given, payload) r;
   else
     insert into "telepathine".dedupes as old (id, due) values (deduped, 0) on conflict (id) do update set due = old.due;
-    it := json_build_object('isInTransaction', refusal = "telepathine".block_refusal_6(),
-      'unknown', '[]'::json, 'token', (select * from "telepathine".stage_6(given, payload)));
+    it := json_build_object('unknown', '[]'::json, 'token', (select * from "telepathine".stage_7(given, payload)));
   end if;
 end$$;
 
-create procedure "telepathine".call_6(name text, args text, payload bytea, inout it text) language plpgsql as $$
+create procedure "telepathine".call_7(name text, args text, payload bytea, inout it text) language plpgsql as $$
 declare
   unused text;
+  
 begin
   if current_setting('transaction_isolation') <> 'read committed' then
     commit;
     set transaction isolation level read committed;
   end if;
   case name
-  when 'read_item' then select string_agg(r::text, ',') into it from "telepathine".read_item_6(args::jsonb, payload) r;
-  when 'step' then select string_agg(r::text, ',') into it from "telepathine".step_6(args::jsonb, payload) r;
-  when 'use_items' then select string_agg(r::text, ',') into it from "telepathine".use_items_6(args::jsonb, payload) r;
-  when 'put_blob' then select string_agg(r::text, ',') into it from "telepathine".put_blob_6(args::jsonb, payload) r;
-  when 'blob' then select string_agg(r::text, ',') into it from "telepathine".blob_6(args::jsonb, payload) r;
-  when 'place' then select string_agg(r::text, ',') into it from "telepathine".place_6(args::jsonb, payload) r;
-  when 'stage' then select string_agg(r::text, ',') into it from "telepathine".stage_6(args::jsonb, payload) r;
-  when 'renew' then select string_agg(r::text, ',') into it from "telepathine".renew_6(args::jsonb, payload) r;
-  when 'evict' then select string_agg(r::text, ',') into it from "telepathine".evict_6(args::jsonb, payload) r;
-  when 'peers' then select string_agg(r::text, ',') into it from "telepathine".peers_6(args::jsonb, payload) r;
-  when 'has' then select string_agg(r::text, ',') into it from "telepathine".has_6(args::jsonb, payload) r;
-  when 'abort' then select string_agg(r::text, ',') into it from "telepathine".abort_6(args::jsonb, payload) r;
-  when 'abort_some' then select string_agg(r::text, ',') into it from "telepathine".abort_some_6(args::jsonb, payload) r;
-  when 'revive' then select string_agg(r::text, ',') into it from "telepathine".revive_6(args::jsonb, payload) r;
-  when 'rules' then select string_agg(r::text, ',') into it from "telepathine".rules_6(args::jsonb, payload) r;
-  when 'set_rule' then select string_agg(r::text, ',') into it from "telepathine".set_rule_6(args::jsonb, payload) r;
-  when 'refund' then select string_agg(r::text, ',') into it from "telepathine".refund_6(args::jsonb, payload) r;
-  when 'empty_inbox' then select string_agg(r::text, ',') into it from "telepathine".empty_inbox_6(args::jsonb, payload) r;
-  when 'depths' then select string_agg(r::text, ',') into it from "telepathine".depths_6(args::jsonb, payload) r;
-  when 'list' then select string_agg(r::text, ',') into it from "telepathine".list_6(args::jsonb, payload) r;
-  when 'read' then select string_agg(r::text, ',') into it from "telepathine".read_6(args::jsonb, payload) r;
-  when 'read_group' then select string_agg(r::text, ',') into it from "telepathine".read_group_6(args::jsonb, payload) r;
-  when 'replace' then select string_agg(r::text, ',') into it from "telepathine".replace_6(args::jsonb, payload) r;
-  when 'record_changes' then select string_agg(r::text, ',') into it from "telepathine".record_changes_6(args::jsonb, payload) r;
-  when 'page_items' then select string_agg(r::text, ',') into it from "telepathine".page_items_6(args::jsonb, payload) r;
+  when 'step' then select string_agg(r::text, ',') into it from "telepathine".step_7(args::jsonb, payload) r;
+  when 'put_blob' then select string_agg(r::text, ',') into it from "telepathine".put_blob_7(args::jsonb, payload) r;
+  when 'blob' then select string_agg(r::text, ',') into it from "telepathine".blob_7(args::jsonb, payload) r;
+  when 'place' then select string_agg(r::text, ',') into it from "telepathine".place_7(args::jsonb, payload) r;
+  when 'stage' then select string_agg(r::text, ',') into it from "telepathine".stage_7(args::jsonb, payload) r;
+  when 'renew' then select string_agg(r::text, ',') into it from "telepathine".renew_7(args::jsonb, payload) r;
+  when 'evict' then select string_agg(r::text, ',') into it from "telepathine".evict_7(args::jsonb, payload) r;
+  when 'unlock' then select string_agg(r::text, ',') into it from "telepathine".unlock_7(args::jsonb, payload) r;
+  when 'has' then select string_agg(r::text, ',') into it from "telepathine".has_7(args::jsonb, payload) r;
+  when 'abort_some' then select string_agg(r::text, ',') into it from "telepathine".abort_some_7(args::jsonb, payload) r;
+  when 'revive' then select string_agg(r::text, ',') into it from "telepathine".revive_7(args::jsonb, payload) r;
+  when 'rules' then select string_agg(r::text, ',') into it from "telepathine".rules_7(args::jsonb, payload) r;
+  when 'set_rule' then select string_agg(r::text, ',') into it from "telepathine".set_rule_7(args::jsonb, payload) r;
+  when 'refund' then select string_agg(r::text, ',') into it from "telepathine".refund_7(args::jsonb, payload) r;
+  when 'empty_inbox' then select string_agg(r::text, ',') into it from "telepathine".empty_inbox_7(args::jsonb, payload) r;
+  when 'depths' then select string_agg(r::text, ',') into it from "telepathine".depths_7(args::jsonb, payload) r;
+  when 'list' then select string_agg(r::text, ',') into it from "telepathine".list_7(args::jsonb, payload) r;
+  when 'read' then select string_agg(r::text, ',') into it from "telepathine".read_7(args::jsonb, payload) r;
+  when 'read_group' then select string_agg(r::text, ',') into it from "telepathine".read_group_7(args::jsonb, payload) r;
+  when 'replace' then select string_agg(r::text, ',') into it from "telepathine".replace_7(args::jsonb, payload) r;
+  when 'record_changes' then select string_agg(r::text, ',') into it from "telepathine".record_changes_7(args::jsonb, payload) r;
+  when 'page_items' then select string_agg(r::text, ',') into it from "telepathine".page_items_7(args::jsonb, payload) r;
   end case;
+  it := '[' || coalesce(it, '') || ']';
   unused := set_config('client_min_messages', 'warning', true);
   commit;
-  it := '[' || coalesce(it, '') || ']';
-  if octet_length(it) > 16384 then perform set_config('tcp_user_timeout', '10000', true); end if;
+  if octet_length(it) > 16384 then
+    commit;
+    perform set_config('tcp_user_timeout', '10000', true);
+  end if;
 end$$;
 
 
@@ -2212,7 +2262,7 @@ declare
   routine record;
   rejection text := $rejection$language plpgsql as $$begin
   raise using message = 'the schema "telepathine" no longer has the functions that this process calls: '
-    || 'restart it with telepathine 1.9.0 or later';
+    || 'restart it with telepathine 2.0.0 or later';
 end$$$rejection$;
 begin
 outdated := array(select to_regprocedure('"telepathine".' || signature) from (
@@ -2308,24 +2358,11 @@ outdated := array(select to_regprocedure('"telepathine".' || signature) from (
     'unstage_tokens(text[])',
     'write_blob(text,jsonb,bytea,bigint)']) signature,
     unnest(array[
-    '_4',
     '_2',
     '_3',
+    '_4',
     '_5']) suffix
 ) listed(signature));
-
-for routine in
-  select present.oid, old.oid as old_id from pg_catalog.pg_proc present
-  left join pg_catalog.pg_proc old on old.pronamespace = schema_id
-    and old.proname = replace(present.proname, '_6', '_4')
-    and pg_get_function_arguments(old.oid) = pg_get_function_arguments(present.oid)
-    and pg_get_function_result(old.oid) is not distinct from pg_get_function_result(present.oid)
-  where present.pronamespace = schema_id and present.oid <> all(earlier)
-    and (old.oid = any(outdated) or present.proname in ('call_6', 'enqueue_6', 'place_6'))
-loop
-  execute regexp_replace(pg_get_functiondef(routine.oid), '_6[(]', '_4(');
-  outdated := array_remove(outdated, routine.old_id);
-end loop;
 
 for routine in select oid, proname, prokind from pg_catalog.pg_proc where oid = any(outdated) loop
   if exists(select from pg_catalog.pg_depend
@@ -2346,6 +2383,9 @@ execute 'create or replace function "telepathine".place_2(args jsonb, payload by
 execute 'create or replace procedure "telepathine".call_3(name text, args text, payload bytea, inout it text) ' || rejection;
 execute 'create or replace procedure "telepathine".enqueue_3(args text, payload bytea, inout it text) ' || rejection;
 execute 'create or replace function "telepathine".place_3(args jsonb, payload bytea) returns setof json ' || rejection;
+execute 'create or replace procedure "telepathine".call_4(name text, args text, payload bytea, inout it text) ' || rejection;
+execute 'create or replace procedure "telepathine".enqueue_4(args text, payload bytea, inout it text) ' || rejection;
+execute 'create or replace function "telepathine".place_4(args jsonb, payload bytea) returns setof json ' || rejection;
 execute 'create or replace procedure "telepathine".call_5(name text, args text, payload bytea, inout it text) ' || rejection;
 execute 'create or replace procedure "telepathine".enqueue_5(args text, payload bytea, inout it text) ' || rejection;
 execute 'create or replace function "telepathine".place_5(args jsonb, payload bytea) returns setof json ' || rejection;
@@ -2354,7 +2394,7 @@ end;
 if is_new then
 insert into "telepathine".format select 1, '1.2.0' where not exists(select from "telepathine".format) on conflict do nothing;
 insert into "telepathine".counters
-select * from (values ('lock token', 0), ('removed records', (extract(epoch from clock_timestamp()) * 1000)::bigint), ('sweep', 0)) it(name, value)
+select * from (values ('lock token', 0), ('removed records', (date_part('epoch', clock_timestamp()) * 1000)::bigint), ('sweep', 0)) it(name, value)
 where name not in (select name from "telepathine".counters) on conflict do nothing;
 end if;
 

@@ -1,6 +1,6 @@
 /**
  * Upgrades four peers from the previous release to the current version and back, one at a time, while they run jobs and
- * share a lock.
+ * share a lock and a store.
  */
 import { join } from 'node:path'
 import pg from 'pg'
@@ -21,7 +21,7 @@ const old = { ...(await import(join(lib, 'index.js'))), ...(await import(join(li
 const present: Release = { ...presentCore, ...presentWork }
 
 for (const [creator, first] of Object.entries({ 'the previous release': old, 'this release': present })) {
-  const title = `jobs and locks survive an upgrade and a rollback, on a schema created by ${creator}`
+  const title = `jobs, groups, locks and stores survive an upgrade and a rollback, on a schema created by ${creator}`
   t.test(title, { skip: noPostgres ?? false }, async (t) => {
     const server = await postgres()
     const pool = new pg.Pool({ connectionString: server.url })
@@ -29,6 +29,7 @@ for (const [creator, first] of Object.entries({ 'the previous release': old, 'th
     await (await first.openQueue(server.url)).close()
     const runs = new Map<string, number>()
     const faults: string[] = []
+    const runningGroups = new Set<number>()
     let [rounds, holders, lastToken] = [0, 0, 0]
 
     /** Starts a peer that generates load. Resolves to a function that stops it. */
@@ -41,7 +42,15 @@ for (const [creator, first] of Object.entries({ 'the previous release': old, 'th
         runs.set(id, (runs.get(id) ?? 0) + 1)
       }
       work.serve('run', run, { durable: true, concurrency: 8 })
+      const runInGroup = async (group: number): Promise<void> => {
+        if (runningGroups.has(group) || runningGroups.size === 2) faults.push(`group ${group} exceeded a limit`)
+        runningGroups.add(group)
+        await queue.store<number>('counts').update('jobs', (count = 0) => count + 1)
+        runningGroups.delete(group)
+      }
+      work.serve('grouped', runInGroup, { durable: true, concurrency: 8 })
       await peer.start().ready()
+      await work.limit('grouped', { concurrency: 2, groupConcurrency: 1 })
       const round = async (n: number): Promise<void> => {
         const needs = [0, 1, 2, 3].map((part) => `${n} part ${part}`)
         const after = await Promise.all(needs.map((id, at) => work.enqueue('run', { id }, { key: id, delay: 5 * at })))
@@ -57,6 +66,7 @@ for (const [creator, first] of Object.entries({ 'the previous release': old, 'th
           lastToken = token
           await pool.query('select').finally(() => holders--)
         })
+        await work.outcome(await work.enqueue('grouped', n % 3, { group: `tenant ${n % 3}` }), { timeout: 60_000 })
         await work.outcome(sum, { timeout: 60_000 })
         const code = await work.outcome(doomed, { timeout: 60_000 }).catch((error: { code: string }) => error.code)
         if (code !== 'ERR_ABORTED') faults.push(`${n} doomed ended with ${String(code)}`)
@@ -91,6 +101,8 @@ for (const [creator, first] of Object.entries({ 'the previous release': old, 'th
     await Promise.all(stops.map((stop) => stop()))
     t.strictSame(faults, [])
     t.strictSame([runs.size, new Set(runs.values())], [5 * rounds, new Set([1])], `${rounds} rounds`)
+    await using queue = await present.openQueue(server.url)
+    t.equal(await queue.store('counts').get('jobs'), rounds)
     t.strictSame(await sql(server.url, `select token from telepathine.jobs where outcome is null`), [])
   })
 }

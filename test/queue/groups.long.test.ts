@@ -128,7 +128,7 @@ t.test('job groups on PostgreSQL', { skip: noPostgres ?? false }, async (t) => {
       `rollback; begin; select pg_advisory_xact_lock('shares'::regclass::oid::integer, hashtext('\\x73'))`,
     )
     const wants = JSON.stringify([{ at: 0, service: '\\x73', count: 1 }])
-    const events = () => schema.sql(`select it from take_${functionsVersion}(null, null, $1, true, 0) it`, [wants])
+    const events = () => schema.sql(`select it from take_${functionsVersion}(null, $1, true, 0) it`, [wants])
     t.strictSame(await events(), [{ it: ['limited', 0] }])
     await producer.add(job('b0'))
     t.strictSame(await events(), [{ it: ['limited', 0] }, { it: ['later', 0, 5] }])

@@ -1,10 +1,11 @@
+import { outsideRequest } from '../../common/async/context.js'
 import { createDebug } from '../../common/debug.js'
-import { systemClock } from '../../common/time/clock.js'
 import { getFailureInfo } from '../failures.js'
 import type { Database } from './database.js'
 import type { ProcessLease } from './lease.js'
 import { leaseMs } from './sql/define.js'
 import { groupEvents, type BatchArguments, type BatchEvents } from './wire.js'
+import { realClock } from './timers.js'
 
 const log = createDebug('telepathine:queue')
 
@@ -70,7 +71,7 @@ export class BatchRunner {
   }
 
   start(): void {
-    this.#cancelTickTimer = systemClock.after(reconcileIntervalMs, () => {
+    this.#cancelTickTimer = realClock.after(reconcileIntervalMs, () => {
       this.#isSweepDue = true
       this.#deps.onTick()
       this.reconcile()
@@ -81,7 +82,7 @@ export class BatchRunner {
   /** Schedules a batch. */
   request(): void {
     this.#isBatchRequested = true
-    if (!this.#isClosed) this.#runLoop ??= this.#run()
+    if (!this.#isClosed) this.#runLoop ??= outsideRequest(() => this.#run())
   }
 
   reconcile(): void {
@@ -101,7 +102,7 @@ export class BatchRunner {
   async #run(): Promise<void> {
     do {
       // Yield to the event loop, so that callers resumed by the previous batch can add their next work to this one.
-      await new Promise((resolve) => setImmediate(resolve))
+      await new Promise<void>(realClock.soon)
     } while (
       (await this.#runBatch()) &&
       ((this.#isBatchRequested && !this.#isClosed) || this.participants.some(({ hasPendingWork }) => hasPendingWork))
@@ -112,11 +113,11 @@ export class BatchRunner {
   /** Runs one batch, and resolves to whether another can follow immediately. */
   async #runBatch(): Promise<boolean> {
     const { database, lease, keepMs } = this.#deps
-    const isReconciliation = this.#isReconcileDue || lease.term === undefined
+    const isReconciliation = this.#isReconcileDue || lease.checkTerm() === undefined
     const sweeps = this.#isSweepDue || undefined
-    const reconcileArgs = isReconciliation && { peers: [...lease.peers] }
+    const reconcileArgs = isReconciliation && { peers: [...lease.state.peers] }
     const args = {
-      process: lease.process,
+      process: lease.state.process,
       number: ++this.#batchNumber,
       keep: keepMs,
       is_look: isReconciliation,
@@ -132,13 +133,16 @@ export class BatchRunner {
       events = groupEvents(await database.call('step', args))
     } catch (error) {
       log('%O', error)
-      this.#failedAt = systemClock.now()
+      this.#failedAt = realClock.now()
       this.#isReconcileDue = true
       this.#scheduleReconcile(retryDelayMs)
       for (const participant of this.participants) participant.onBatchFailed(error)
       return getFailureInfo(error).isTransient
     }
-    if (isReconciliation) this.#checkLeaseExpiry(events)
+    if (isReconciliation) {
+      lease.recordReconciliation()
+      this.#checkLeaseExpiry(events)
+    }
     this.#isSweepDue ||= events.unswept !== undefined
     this.#isBatchRequested ||= this.#isSweepDue
     for (const receive of receivers) receive(events)
@@ -149,7 +153,7 @@ export class BatchRunner {
   #checkLeaseExpiry({ lease = [] }: BatchEvents): void {
     // A database outage can make all leases expire. After a failed batch, wait one lease period before treating other
     // processes as dead, so that they have time to renew their leases.
-    const isSteady = systemClock.now() - this.#failedAt > leaseMs
+    const isSteady = realClock.now() - this.#failedAt > leaseMs
     for (const [process, leftMs] of lease) if (leftMs <= 0 && isSteady) this.#deps.onLeaseExpired(process)
     const nextEndMs = Math.min(...lease.map(([, leftMs]) => (leftMs > 0 ? leftMs : Infinity)))
     if (nextEndMs < reconcileIntervalMs) this.#scheduleReconcile(nextEndMs + 1)
@@ -157,6 +161,6 @@ export class BatchRunner {
 
   #scheduleReconcile(ms: number): void {
     this.#cancelReconcileTimer?.()
-    this.#cancelReconcileTimer = systemClock.after(ms, () => this.reconcile())
+    this.#cancelReconcileTimer = realClock.after(ms, () => this.reconcile())
   }
 }

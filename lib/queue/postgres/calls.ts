@@ -1,5 +1,6 @@
 import { getFailureInfo, markUnsent } from '../failures.js'
 import { maxResultBytes, maxRows, maxArgumentBytes } from './sql/define.js'
+import { realClock } from './timers.js'
 
 /** Approximate size of the JSON syntax that each item adds to a statement, in bytes. */
 const itemOverheadBytes = 128
@@ -42,11 +43,11 @@ export class CallQueue<Item, Result> {
   take(keyOf?: (item: Item) => string): PendingCall<Item, Result>[] {
     const taken: PendingCall<Item, Result>[] = []
     const skipped: PendingCall<Item, Result>[] = []
-    const keys = new Set<string | undefined>()
+    const keys = keyOf && new Set<string>()
     let bytes = 0
     for (const call of this.#waiting) {
       if (taken.length + skipped.length === maxRows || (bytes > 0 && bytes + call.bytes > maxArgumentBytes)) break
-      const isDuplicate = keyOf !== undefined && keys.size === keys.add(keyOf(call.item)).size
+      const isDuplicate = keyOf !== undefined && keys?.size === keys?.add(keyOf(call.item)).size
       if (isDuplicate) skipped.push(call)
       else taken.push(call)
       bytes += call.bytes
@@ -96,21 +97,25 @@ export function createBatchedFunction<Item, Result>(
 
   const runOne = async (): Promise<void> => {
     const parts: { group: string; calls: CallQueue<Item, Result>; taken: PendingCall<Item, Result>[] }[] = []
-    let [rows, bytes] = [0, 0]
+    const items: Item[] = []
+    let bytes = 0
     for (const [group, calls] of groups) {
-      if (rows >= maxRows || bytes >= maxResultBytes) break
+      if (items.length >= maxRows || bytes >= maxResultBytes) break
       const taken = calls.take()
       parts.push({ group, calls, taken })
-      rows += taken.length
-      for (const call of taken) bytes += call.bytes
+      for (const call of taken) {
+        items.push(call.item)
+        bytes += call.bytes
+      }
     }
     try {
-      const results = await run(parts.flatMap(({ taken }) => taken.map(({ item }) => item)))
+      const results = await run(items)
+      let next = 0
       for (const { group, calls, taken } of parts) {
-        const own = results.splice(0, taken.length)
-        own.forEach((result, at) => taken[at]?.resolve(result))
-        calls.putBack(taken.slice(own.length))
-        if (own.length > 0) groups.delete(group)
+        const handled = Math.min(taken.length, results.length - next)
+        for (let at = 0; at < handled; at++) taken[at]?.resolve(results[next++] as Result)
+        if (handled < taken.length) calls.putBack(taken.slice(handled))
+        if (handled > 0) groups.delete(group)
         if (!calls.isEmpty) groups.set(group, calls)
       }
     } catch (error) {
@@ -128,7 +133,7 @@ export function createBatchedFunction<Item, Result>(
 
   let isRunning = false
   return (item, size, group = '') => {
-    if (!isRunning) setImmediate(() => void runAll())
+    if (!isRunning) realClock.soon(() => void runAll())
     isRunning = true
     const calls = groups.get(group) ?? new CallQueue<Item, Result>()
     groups.set(group, calls)

@@ -1,6 +1,5 @@
 import type { Socket } from 'node:net'
 import type { Pool, PoolClient } from 'pg'
-import { refSystemTimers } from '../../common/async/timers.js'
 import { raceTimeout } from '../../common/async/wait.js'
 import { redactedError } from '../../common/arguments.js'
 import { TelepathineError } from '../../common/errors.js'
@@ -10,6 +9,7 @@ import { explainUntrustedCert } from '../authorities.js'
 import { markUnsent } from '../failures.js'
 import { hasCustomCa } from './address.js'
 import { watchStandby } from './standby.js'
+import { ioTimers } from './timers.js'
 
 /** Timeout for a statement. It is also the default timeout for opening a connection. */
 export const statementTimeoutMs = 5_000
@@ -52,10 +52,10 @@ export class PgConnection {
    */
   static async open(
     pool: Pool,
+    timeoutMs: number,
     sqlComment: string,
     onBroken: (connection: PgConnection) => void,
   ): Promise<PgConnection> {
-    const timeoutMs = getConnectTimeoutMs(pool.options)
     // Use a callback so that the error listener is attached immediately. With a promise, the client could emit an
     // unhandled error first.
     const opening = new Promise<PgConnection>((resolve, reject) => {
@@ -64,7 +64,7 @@ export class PgConnection {
       )
     })
     // The pool's own timeout may fire first. Its message doesn't include the duration, so the error below replaces it.
-    const connection = await raceTimeout(refSystemTimers, timeoutMs, opening).catch((error: unknown) => {
+    const connection = await raceTimeout(ioTimers, timeoutMs, opening).catch((error: unknown) => {
       const why = explainUntrustedCert(error)
       if (why !== undefined && !hasCustomCa(pool)) {
         throw redactedError('ERR_QUEUE', `PostgreSQL: ${why}`, { cause: error })
@@ -102,14 +102,29 @@ export class PgConnection {
   }
 
   readonly query: Query = async (text, values = []) => {
-    if (this.#isReleased) throw new Error('the connection was closed')
-    this.#isQueryInFlight = true
-    const results = await this.#client
-      .query<string[]>({ text: this.#sqlComment + text, values, rowMode: 'array' })
-      .finally(() => (this.#isQueryInFlight = false))
-    this.#checkStandby()
+    const results = await this.#send(() =>
+      this.#client.query<string[]>({ text: this.#sqlComment + text, values, rowMode: 'array' }),
+    )
     // A query with several statements returns one result for each, so use the last one.
     return [results].flat().at(-1)?.rows ?? []
+  }
+
+  /** Calls a procedure, and resolves to its parameter `it`. This avoids a config object, which `pg` is slow to copy. */
+  async call(text: string, values: unknown[]): Promise<string> {
+    const { rows } = await this.#send(() => this.#client.query<{ it: string }>(this.#sqlComment + text, values))
+    return String(rows[0]?.it)
+  }
+
+  async #send<Result>(start: () => Promise<Result>): Promise<Result> {
+    if (this.#isReleased) throw new Error('the connection was closed')
+    this.#isQueryInFlight = true
+    try {
+      const result = await start()
+      this.#checkStandby()
+      return result
+    } finally {
+      this.#isQueryInFlight = false
+    }
   }
 
   /**
@@ -138,7 +153,7 @@ export class PgConnection {
     this.#client.release(true)
     // With the `pipeline` option, `pg` would keep the socket open until the response arrives, which may be never.
     if (this.#isQueryInFlight) this.#socket?.destroy?.()
-    await raceTimeout(refSystemTimers, closeTimeoutMs, ended)
+    await raceTimeout(ioTimers, closeTimeoutMs, ended)
   }
 }
 

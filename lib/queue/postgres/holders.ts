@@ -1,14 +1,23 @@
 /**
  * A group of jobs that a process holds under one ID, which is stored in each job's `holder` column. The database
- * indexes held jobs only by that column, so a search for one held job reads its whole group. A process with very many
- * jobs therefore spreads them over several groups, whose IDs differ from the process ID in the last four digits.
+ * indexes held jobs only by that column, so a search for one held job reads its whole group. A process therefore has a
+ * group for each job name, or several if it holds very many jobs. Their IDs differ from the process ID in the last four
+ * digits.
  */
 import { randomUUID } from 'node:crypto'
-import type { DeliveryKey, BatchArguments } from './wire.js'
+import type { DeliveryKey, BatchArguments, Hex } from './wire.js'
+
+/**
+ * The `takers` table lists the job names of every holder from this ID upward. Lower IDs belong to the previous release,
+ * and can have jobs of any name.
+ */
+export const firstListedHolder = 'ffffffff-0000-0000-0000-000000000000'
+/** Once a process has this many groups, job names share them, so that it doesn't run out of IDs. */
+const maxSeparateGroups = 10_000
 
 export interface HeldJobGroup {
-  /** The value of the `holder` column. Undefined for the first group, which uses the process ID. */
-  readonly id: string | undefined
+  /** The value of the `holder` column. */
+  readonly id: string
   readonly keys: Set<DeliveryKey>
 }
 
@@ -17,7 +26,7 @@ function holderId(process: string, number: number): string {
 }
 
 export function newProcessId(): string {
-  return holderId(randomUUID(), 0)
+  return holderId(firstListedHolder.slice(0, 8) + randomUUID().slice(8), 0)
 }
 
 /**
@@ -27,7 +36,8 @@ export function newProcessId(): string {
 export class HeldJobGroups {
   readonly #processId: string
   readonly #maxJobs: number
-  readonly #groups: HeldJobGroup[] = [{ id: undefined, keys: new Set() }]
+  readonly #groups: HeldJobGroup[] = []
+  readonly #groupsByJobName = new Map<Hex, HeldJobGroup[]>()
   #reconcileFromIndex = 0
 
   /**
@@ -38,11 +48,14 @@ export class HeldJobGroups {
     this.#maxJobs = maxJobs
   }
 
-  getAvailable(): HeldJobGroup {
-    const found = this.#groups.find(({ keys }) => keys.size < this.#maxJobs)
+  getAvailable(service: Hex): HeldJobGroup {
+    const hasRoom = ({ keys }: HeldJobGroup): boolean => keys.size < this.#maxJobs
+    const own = this.#groupsByJobName.get(service) ?? []
+    const found = own.find(hasRoom) ?? this.#groups.slice(maxSeparateGroups).find(hasRoom)
     if (found !== undefined) return found
     const holder: HeldJobGroup = { id: holderId(this.#processId, this.#groups.length), keys: new Set() }
     this.#groups.push(holder)
+    this.#groupsByJobName.set(service, [...own, holder])
     return holder
   }
 
@@ -60,7 +73,8 @@ export class HeldJobGroups {
       for (const { token } of keys) held.push(token)
       end++
     }
-    this.#reconcileFromIndex = end % this.#groups.length
-    return { compared: [holderId(this.#processId, first), holderId(this.#processId, end - 1)], held }
+    this.#reconcileFromIndex = end < this.#groups.length ? end : 0
+    const last = Math.max(first, end - 1)
+    return { compared: [holderId(this.#processId, first), holderId(this.#processId, last)], held }
   }
 }

@@ -1,8 +1,8 @@
-import { refSystemTimers } from '../../common/async/timers.js'
 import { type Deferred, deferred, sleep } from '../../common/async/wait.js'
 import { getFailureInfo, markUnsent, withFailureInfo } from '../failures.js'
 import { type PgConnection, isReadOnlyError, toQueueError } from './connection.js'
 import { DisconnectedError, StalledConnectionError, type ConnectionSlot } from './connection-slots.js'
+import { ioTimers, realClock } from './timers.js'
 
 /**
  * If a statement takes longer than this to fail, and the failure isn't transient, the statements queued behind it fail
@@ -64,13 +64,13 @@ export class StatementScheduler {
   /** How much longer statements wait for the server in the current outage. */
   get #remainingOutageWaitMs(): number {
     if (this.#outageStartedAt === undefined || !this.waitsDuringOutages) return 0
-    return this.#outageStartedAt + this.#slot.connectTimeoutMs - performance.now()
+    return this.#outageStartedAt + this.#slot.connectTimeoutMs - realClock.now()
   }
 
   async #attempt<T>(kind: string, timeoutMs: number, act: StatementCallback<T>): Promise<T> {
     const waitMs = this.#remainingOutageWaitMs
-    if (waitMs > 0) await sleep(refSystemTimers, reconnectDelayMs)
-    const startedAt = performance.now()
+    if (waitMs > 0) await sleep(ioTimers, reconnectDelayMs)
+    const startedAt = realClock.now()
     try {
       const result = await this.#slot.use(
         timeoutMs,
@@ -89,11 +89,11 @@ export class StatementScheduler {
     const isDisconnected = cause instanceof DisconnectedError
     const isUnsent = isDisconnected ? cause.isUnsent : isReadOnlyError(cause)
     if (isFromServer(cause)) this.#outageStartedAt = undefined
-    else this.#outageStartedAt ??= isDisconnected && !isUnsent ? performance.now() : startedAt
+    else this.#outageStartedAt ??= isDisconnected && !isUnsent ? realClock.now() : startedAt
     const isTransient = isDisconnected && this.#remainingOutageWaitMs > 0
     const error = withFailureInfo(toQueueError(isDisconnected ? cause.cause : cause), { isUnsent, isTransient })
     if (isTransient || cause instanceof StalledConnectionError) return error
-    if ((isDisconnected && isUnsent) || performance.now() - startedAt > slowFailureThresholdMs) {
+    if ((isDisconnected && isUnsent) || realClock.now() - startedAt > slowFailureThresholdMs) {
       const forWaiting = markUnsent(error)
       // An error from the server, such as a lock timeout, rejects only the waiting statements of the same kind. Any
       // other error rejects all of them.

@@ -9,7 +9,7 @@ import { Semaphore } from '../../common/async/semaphore.js'
 
 /**
  * Limits the number and total size of each store's concurrent reads and writes. Otherwise, a burst would become one
- * long commit, or one large message to the engine's thread, and delay jobs, locks and other stores.
+ * long commit, and delay jobs, locks and other stores.
  */
 const storeConcurrencyLimits = { maxHolders: 1_000, maxWeight: 4 << 20 }
 

@@ -41,7 +41,8 @@ function crashThread(why: Error): void {
 
 async function openEngine(data: ThreadData): Promise<Engine> {
   applyNetworkDefaults(data.network)
-  if (data.kind === 'postgres') return (await import('../postgres/own-pools.js')).open(data.config, data.settings)
+  // A lease keeper has none of an engine's methods that need special handling, so it can be proxied in the same way.
+  if (data.kind === 'postgres') return (await import('../postgres/lease-thread.js')).open(data) as never
   const { kind, url, settings } = data
   if (kind === 'jetstream') return (await import('../jetstream/engine.js')).open(url, settings, crashThread)
   return (await import('../amqp/engine.js')).open(url, settings)
@@ -143,14 +144,12 @@ function encodeError(error: unknown): ThreadError {
 try {
   const engine = await openEngine(workerData as ThreadData)
   engine.control?.onCancel((delivery) => report({ kind: 'cancelled', delivery }))
-  engine.notices?.listen((notice) => report({ kind: 'notice', notice }))
   const methods = collectMethods(engine)
   const handlers = createHandlers(engine, methods)
   port.on('message', (requests: readonly ThreadRequest[]) => {
     for (const request of requests) void handleRequest(handlers, request)
   })
-  const { maxPriority, notices, setup } = engine
-  report({ kind: 'open', maxPriority, methods: [...methods.keys()], process: notices?.process, setup })
+  report({ kind: 'open', maxPriority: engine.maxPriority, methods: [...methods.keys()] })
 } catch (error) {
   report({ kind: 'failed', serial: 0, error: encodeError(error) })
 }

@@ -1,7 +1,8 @@
 /** Messages between a peer and the thread of its queue engine. */
 import type { MessagePort, Worker } from 'node:worker_threads'
-import type { Delivery, EngineSettings, QueueNotice } from '../engine.js'
+import type { Delivery, EngineSettings } from '../engine.js'
 import type { FailureInfo } from '../failures.js'
+import type { LeaseThreadData } from '../postgres/lease-thread.js'
 import type { NetworkDefaults } from './network-defaults.js'
 
 /** The `workerData` of the thread. */
@@ -10,7 +11,7 @@ export type ThreadData = ThreadEngineConfig & { readonly network: NetworkDefault
 /** Specifies which engine the thread opens. */
 export type ThreadEngineConfig =
   | { readonly kind: 'jetstream' | 'amqp'; readonly url: string; readonly settings: EngineSettings }
-  | { readonly kind: 'postgres'; readonly config: object; readonly settings: EngineSettings }
+  | LeaseThreadData
 
 /**
  * Requests that stand in for the engine methods that take callbacks, because functions can't be sent to a thread.
@@ -38,19 +39,12 @@ export interface ThreadRequest {
  * A message from the thread. `consumer`, `watch` and `lock` are the serial numbers of the requests that started them.
  */
 export type ThreadReport =
-  | {
-      readonly kind: 'open'
-      readonly maxPriority: number
-      readonly methods: readonly string[]
-      readonly process?: string | undefined
-      readonly setup?: unknown
-    }
+  | { readonly kind: 'open'; readonly maxPriority: number; readonly methods: readonly string[] }
   | { readonly kind: 'done'; readonly serial: number; readonly result: unknown }
   | { readonly kind: 'failed'; readonly serial: number; readonly error: ThreadError }
   | { readonly kind: 'deliver'; readonly consumer: number; readonly delivery: Delivery }
   | { readonly kind: 'outcome'; readonly watch: number; readonly outcome: Uint8Array | undefined }
   | { readonly kind: 'cancelled'; readonly delivery: Pick<Delivery, 'id' | 'token'> }
-  | { readonly kind: 'notice'; readonly notice: QueueNotice }
   | { readonly kind: 'lost'; readonly lock: number; readonly why: string }
 
 export interface ThreadError extends Partial<FailureInfo> {

@@ -14,10 +14,14 @@ type MethodEntries<T, Prefix extends string> = {
 
 type MethodEntry =
   | MethodEntries<Engine, ''>
-  | { [Name in Capability]: MethodEntries<NonNullable<Engine[Name]>, `${Name}.`> }[Exclude<Capability, 'transactions'>]
+  | { [Name in Capability]: MethodEntries<NonNullable<Engine[Name]>, `${Name}.`> }[
+      | 'locks'
+      | 'records'
+      | 'values'
+      | 'control']
 
 /** The methods that an engine in a thread may have, keyed by a path such as `add` or `values.get`. */
-export type EngineMethods = Omit<{ [Entry in MethodEntry as Entry[0]]: Entry[1] }, 'random' | 'stores.changeInPlace'>
+export type EngineMethods = Omit<{ [Entry in MethodEntry as Entry[0]]: Entry[1] }, 'random'>
 export type MethodPath = keyof EngineMethods
 
 type MethodPathsWithArgument<Argument> = {
@@ -52,7 +56,6 @@ export const deliveryRules: Readonly<Record<string, DeliveryRule>> = {
   bury: { endsDelivery: () => true, storesOutcome: true },
   requeue: { endsDelivery: () => true },
   'control.park': { endsDelivery: () => false },
-  'groups.vacate': { endsDelivery: () => false },
   'control.refund': { endsDelivery: () => false },
   'control.begin': { resultIfEnded: false, endsDelivery: (result) => result === false },
   'control.readiness': { resultIfEnded: 'waits', endsDelivery: (result) => result === 'waits' },

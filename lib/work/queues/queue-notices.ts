@@ -135,7 +135,7 @@ export class QueueNotices implements PeerObserver {
   }
 
   #enqueueNotice(notice: QueueNotice): void {
-    // Refresh the advertisement, because the engine's process ID changes when its thread is replaced.
+    // An earlier advertisement may have failed.
     this.#advertise()
     if (this.#processesByPeer.size === 0) return
     this.#unsentNotices.push(notice)

@@ -214,7 +214,7 @@ t.test('failures while the PostgreSQL server stays up', options, async (t) => {
 
   await t.test('a pipelined connection closes without waiting for a pending response', async (t) => {
     const pool = new pg.Pool({ connectionString: server.url, pipeline: true })
-    const connection = await PgConnection.open(pool, '', () => undefined)
+    const connection = await PgConnection.open(pool, 5_000, '', () => undefined)
     const answer = t.rejects(connection.query('select pg_sleep(600)'), /terminated/)
     await Promise.all([once(pool, 'remove'), connection.close(), answer])
   })

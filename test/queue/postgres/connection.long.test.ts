@@ -1,7 +1,7 @@
 import pg from 'pg'
 import t from 'tap'
 import { Telepathine } from '../../../lib/index.js'
-import { open } from '../../../lib/queue/postgres/own-pools.js'
+import { open } from '../../../lib/queue/postgres/open.js'
 import { Dispatcher, openQueue } from '../../../lib/work/index.js'
 import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { Relay } from '../../fixtures/relay.js'

@@ -25,7 +25,7 @@ t.test('job deduplication on PostgreSQL', { skip: noPostgres ?? false }, async (
     const schema = new TestSchema(server.url)
     const tapped = await schema.open(t)
     const { engine } = tapped
-    const transactions = createTransactions(engine, engine.setup, engine.notices)
+    const transactions = createTransactions(engine, engine.setup, 3_600_000)
     const begin = async (): Promise<pg.Client> => {
       const client = await schema.connect()
       t.teardown(() => client.end())

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { open } from '../../../lib/queue/postgres/own-pools.js'
+import { open } from '../../../lib/queue/postgres/open.js'
 import { openQueue, Queue } from '../../../lib/work/index.js'
 import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { contract } from '../fixtures/contract.js'

@@ -1,6 +1,7 @@
 import sinon from 'sinon'
 import t, { type Test } from 'tap'
 import { systemClock } from '../../../lib/common/time/clock.js'
+import { realClock } from '../../../lib/queue/postgres/timers.js'
 import type { ProcessLease } from '../../../lib/queue/postgres/lease.js'
 import { PgLocks } from '../../../lib/queue/postgres/locks.js'
 import { reconcileIntervalMs, type BatchRunner } from '../../../lib/queue/postgres/batch-runner.js'
@@ -9,8 +10,9 @@ import { groupEvents, type BatchArguments, toHex } from '../../../lib/queue/post
 /** Simulates processes that compete for one lock without notifications, on virtual time. Each statement takes 1 ms. */
 function sharedLock(t: Test, count: number) {
   const clock = sinon.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'setInterval', 'clearInterval'] })
-  const now = sinon.stub(systemClock, 'now').callsFake(() => clock.now)
-  t.teardown(() => (now.restore(), clock.restore()))
+  const now = sinon.stub(realClock, 'now').callsFake(() => clock.now)
+  const after = sinon.stub(realClock, 'after').callsFake(systemClock.after)
+  t.teardown(() => (now.restore(), after.restore(), clock.restore()))
   const counts = { tries: 0, holders: 0 }
   let line: { readonly process: number; readonly id: number; readonly turn: number }[] = []
   let turns = 0
@@ -31,13 +33,14 @@ function sharedLock(t: Test, count: number) {
     const step = (isLook: boolean): void => {
       const args: BatchArguments = {}
       locks.addToBatch(args, isLook)(groupEvents(answer(process, args)))
-      if (args.ended_locks?.length) locks.wake(toHex('l'))
     }
     const request = (): void => {
       if (!isRequested) setTimeout(() => ((isRequested = false), step(false)), 1)
       isRequested = true
     }
-    const locks = new PgLocks({ request } as BatchRunner, { term: 1 } as ProcessLease, Infinity)
+    const releaseLock = async (id: number) => (answer(process, { ended_locks: [id] }), true)
+    const lease = { checkTerm: () => 1n, keeper: { releaseLock } } as unknown as ProcessLease
+    const locks: PgLocks = new PgLocks({ request } as BatchRunner, lease, Infinity, (name) => locks.wake(name))
     setInterval(() => step(true), reconcileIntervalMs)
     return locks
   })

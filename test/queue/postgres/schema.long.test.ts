@@ -83,7 +83,12 @@ t.test('sharing a schema with the previous release', { skip: noPostgres ?? false
     'upgraded from version 1': upgraded,
   })) {
     await t.test(`both releases interoperate under a role that cannot migrate (schema ${origin})`, async (t) => {
-      const plain = asRole(await create(t), 'plain')
+      const schema = await create(t)
+      const plain = asRole(schema, 'plain')
+      if (!origin.startsWith('created by the previous')) {
+        await t.rejects(old.openQueue(plain.url, { name: plain.name }), /have its owner run.*telepathine sql/)
+        await sql(schema.url, released.schemaSql(schema.name))
+      }
       const warnings = await captureWarnings(async () => {
         const [ours, theirs] = [await start(t, present, plain), await start(t, old, plain)]
         await cooperate(t, ours, theirs, 'down')

@@ -3,11 +3,10 @@ import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import type { Delivery, Engine } from '../../../lib/queue/engine.js'
-import { open } from '../../../lib/queue/postgres/own-pools.js'
+import { open } from '../../../lib/queue/postgres/open.js'
 import { schemaSql } from '../../../lib/queue/postgres/schema.js'
 import { openQueue } from '../../../lib/work/index.js'
 import { fileTimeoutMs } from '../../fixtures/limits.js'
-import { commitOf } from '../../fixtures/release.js'
 import { until } from '../../fixtures/until.js'
 import { noPostgres, postgres, sql } from '../fixtures/postgres.js'
 import { asRole, createRoles, outdatedDumps, restoreDump } from './fixtures/dumps.js'
@@ -36,11 +35,10 @@ async function countMigrationLockWaiters(schema: TestSchema): Promise<number> {
 }
 
 t.test('setting up and upgrading the schema', { skip: noPostgres ?? false }, async (t) => {
-  // These tests need a release whose schema is out of date, and 1.9.0 is the latest one.
-  const [server, released] = await Promise.all([postgres({ max_connections: 200 }), releasedEngine(commitOf('1.9.0'))])
+  const [server, released] = await Promise.all([postgres({ max_connections: 200 }), releasedEngine()])
   t.teardown(() => server.remove())
   await createRoles(server)
-  /** Restores a dump, brings it up to release 1.9.0, and opens it with that as a role that can't upgrade it. */
+  /** Restores a dump, brings it up to the previous release, and opens it with that as a role that can't upgrade it. */
   const outdated = async (t: Test, version: string) => {
     const { schema } = await restoreDump(t, server, version)
     const [keeper, plain] = [asRole(schema, 'keeper'), asRole(schema, 'plain')]
@@ -49,7 +47,7 @@ t.test('setting up and upgrading the schema', { skip: noPostgres ?? false }, asy
   }
 
   for (const version of outdatedDumps) {
-    await t.test(`ten processes upgrade a schema from ${version} while release 1.9.0 uses it`, async (t) => {
+    await t.test(`ten processes upgrade a schema from ${version} while the previous release uses it`, async (t) => {
       const { schema, keeper, plain, old } = await outdated(t, version)
       const client = await begin(t, schema, `insert into @.inbox values (nextval('@.serials'), 'a', 's', '', 0, false)`)
       await old.consume('s', 10, (delivery) => void old.finish(delivery, success))
@@ -86,18 +84,17 @@ t.test('setting up and upgrading the schema', { skip: noPostgres ?? false }, asy
     const { schema, plain } = await outdated(t, '1.4.0')
     await schema.sql('grant create on schema @ to plain')
     await t.rejects(openAs(t, open, plain), { code: 'ERR_QUEUE', message: /must be owner.*"telepathine sql/ })
-    t.strictSame(await schema.sql(`select to_regclass('@.failures') as it`), [{ it: null }])
+    t.strictSame(await schema.sql(`select to_regclass('@.takers') as it`), [{ it: null }])
   })
 
   await t.test('both releases can read large blobs from before and after an upgrade', async (t) => {
     const { schema } = await restoreDump(t, server, '1.2.0')
     const [keeper, plain] = [asRole(schema, 'keeper'), asRole(schema, 'plain')]
     const blob = randomBytes(2 ** 22 + 1)
-    const writer = await openAs(t, released.open, plain)
-    await writer.putBlob('whole', blob, false)
-    await writer.close()
-    const present = await openAs(t, open, keeper)
-    const old = await openAs(t, released.open, plain)
+    await keeper.sql(`insert into @.blobs values ('whole', null, $1)`, [blob])
+    const old = await openAs(t, released.open, keeper)
+    await openAs(t, open, keeper)
+    const present = await openAs(t, open, plain)
     await present.putBlob('pieces', blob, false)
     for (const id of ['whole', 'pieces']) {
       for (const engine of [old, present]) t.ok(blob.equals((await engine.blob(id)) as Uint8Array), id)
@@ -157,7 +154,7 @@ t.test('setting up and upgrading the schema', { skip: noPostgres ?? false }, asy
     await until(async () => (await countMigrationLockWaiters(schema)) === 1)
     // The tool holds a lock that the upgrade needs, and waits behind it for the migration lock. It never checks for
     // deadlocks itself, so the upgrade is the one that is rolled back.
-    const tool = await begin(t, schema, `set local deadlock_timeout = '1h'; alter function @.evict cost 5`)
+    const tool = await begin(t, schema, `set local deadlock_timeout = '1h'; alter function @.step cost 5`)
     const locking = tool.query(schema.expand(takeMigrationLockSql))
     await until(async () => (await countMigrationLockWaiters(schema)) === 2)
     await blocker.query('commit')

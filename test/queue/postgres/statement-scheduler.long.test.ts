@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import t from 'tap'
-import { open } from '../../../lib/queue/postgres/own-pools.js'
+import { open } from '../../../lib/queue/postgres/open.js'
 import type { Delivery } from '../../../lib/queue/engine.js'
 import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { Relay } from '../../fixtures/relay.js'

@@ -66,6 +66,35 @@ as $$${body}$$;
 `
 }
 
+/**
+ * Ends a procedure. A response of more than 16 KiB might not fit in the socket's buffers, so it is sent after a commit
+ * and with a timeout. Otherwise, a client that stopped reading would keep its snapshot and its locks.
+ */
+export const respondSql = `if octet_length(it) > 16384 then
+    commit;
+    perform set_config('tcp_user_timeout', '${leaseMs}', true);
+  end if;`
+
+/** Defines a procedure that writes. It commits without waiting for the client, and then sends the text `it`. */
+export function defineProcedure(signature: string, variables: string, body: string): string {
+  return `
+create procedure @.${signature.replace('(', '#(').replace(/\)$/, ', inout it text)')} language plpgsql as $$
+declare
+  unused text; -- an assignment is cheaper than perform
+  ${variables}
+begin
+  if current_setting('transaction_isolation') <> 'read committed' then
+    commit;
+    set transaction isolation level read committed;
+  end if;${body}
+  -- only a warning shows that the wait for a standby was cancelled
+  unused := set_config('client_min_messages', 'warning', true);
+  commit;
+  ${respondSql}
+end$$;
+`
+}
+
 /** Defines an SQL function that only other SQL functions call. */
 export function defineHelper(signature: string, result: string, body: string): string {
   return `
@@ -73,8 +102,8 @@ create function @.${signature.replace('(', '#(')} returns ${result} language plp
 `
 }
 
-/** The SQL expression for the server's current Unix time, in ms. */
-export const nowMs = '(extract(epoch from clock_timestamp()) * 1000)::bigint'
+/** The SQL expression for the server's current Unix time, in ms. `extract` would use the slow `numeric` type. */
+export const nowMs = "(date_part('epoch', clock_timestamp()) * 1000)::bigint"
 
 /**
  * Returns an SQL condition on the state of a job that is looked up by token. Appending an empty string stops the
@@ -84,12 +113,14 @@ export function stateIn(...states: readonly string[]): string {
   return `state || '' in (${states.map((state) => `'${state}'`).join(', ')})`
 }
 
-/**
- * Returns an SQL condition that is true if a job's `holder` column belongs to the process with this ID; see
- * `../holders.ts`.
- */
+/** Returns the SQL for a process or holder ID with other last digits; see `../holders.ts`. */
+export function holderOf(id: string, digits: string): string {
+  return `(left(${id}::text, -4) || '${digits}')::uuid`
+}
+
+/** Returns an SQL condition that is true if a row's `holder` column belongs to the process with this ID. */
 export function isHeldBy(process: string): string {
-  return `holder between ${process} and (left(${process}::text, -4) || 'ffff')::uuid`
+  return `holder between ${process} and ${holderOf(process, 'ffff')}`
 }
 
 /**

@@ -1,12 +1,10 @@
 /**
- * The part of the migration that deals with the functions of earlier versions. Those functions don't maintain the
- * `grouped` table, so none of them may run after an upgrade.
+ * The part of the migration that removes the functions of versions 1 to 5. They don't maintain the `grouped` table, so
+ * none of them may run after an upgrade.
  */
 
-/** The functions version of release 1.9.0, whose processes must keep working. */
-const supportedSuffix = '_4'
-/** Version 1 has no suffix. Version 5 was never released. */
-const unsupportedSuffixes = ['_2', '_3', '_5']
+/** Version 1 has no suffix. */
+const unsupportedSuffixes = ['_2', '_3', '_4', '_5']
 
 /** Splits a list of signatures. A name without arguments stands for an entry point. */
 function signatures(list: string): string[] {
@@ -42,34 +40,14 @@ outdated := array(select to_regprocedure('@.' || signature) from (
   union all select unnest(${arraySql(v1Helpers)})
   where to_regprocedure('@.${v1Helpers[0]}') is not null
   union all select replace(signature, '(', suffix || '(') from unnest(${arraySql(suffixedFunctions)}) signature,
-    unnest(${arraySql([supportedSuffix, ...unsupportedSuffixes])}) suffix
+    unnest(${arraySql(unsupportedSuffixes)}) suffix
 ) listed(signature));
-`
-
-/**
- * Gives the current definitions to the three routines that 1.9.0 calls. If its other functions are installed, they get
- * them too instead of being dropped, because a statement that is running when the migration commits looks up each
- * function only when it gets there, and would fail. That requires the function to have kept its signature.
- */
-const redirectSupportedSql = `
-for routine in
-  select present.oid, old.oid as old_id from pg_catalog.pg_proc present
-  left join pg_catalog.pg_proc old on old.pronamespace = schema_id
-    and old.proname = replace(present.proname, '#', '${supportedSuffix}')
-    and pg_get_function_arguments(old.oid) = pg_get_function_arguments(present.oid)
-    and pg_get_function_result(old.oid) is not distinct from pg_get_function_result(present.oid)
-  where present.pronamespace = schema_id and present.oid <> all(earlier)
-    and (old.oid = any(outdated) or present.proname in ('call#', 'enqueue#', 'place#'))
-loop
-  execute regexp_replace(pg_get_functiondef(routine.oid), '#[(]', '${supportedSuffix}(');
-  outdated := array_remove(outdated, routine.old_id);
-end loop;
 `
 
 /** The body of a function that only tells an old process what to do. */
 const rejectionBody = `language plpgsql as $$begin
   raise using message = 'the schema @ no longer has the functions that this process calls: '
-    || 'restart it with telepathine 1.9.0 or later';
+    || 'restart it with telepathine 2.0.0 or later';
 end$$`
 
 /**
@@ -104,15 +82,15 @@ const rejectedRoutines = [
 ]
 
 /**
- * Runs in the migration after the current functions are created, and uses its variables `schema_id` and `earlier`. It
- * locks no table, and doesn't wait for running statements.
+ * Runs in the migration after the current functions are created. It locks no table, and doesn't wait for running
+ * statements.
  */
 export const replaceOldFunctionsSql = `
 declare
   outdated oid[];
   routine record;
   rejection text := $rejection$${rejectionBody}$rejection$;
-begin${findOutdatedSql}${redirectSupportedSql}${dropOutdatedSql}
+begin${findOutdatedSql}${dropOutdatedSql}
 ${rejectedRoutines.map((it) => `execute 'create or replace ${it} ' || rejection;`).join('\n')}
 end;
 `

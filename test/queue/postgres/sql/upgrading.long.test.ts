@@ -1,46 +1,32 @@
 import t, { type Test } from 'tap'
 import type { Delivery } from '../../../../lib/queue/engine.js'
-import { open } from '../../../../lib/queue/postgres/own-pools.js'
+import { open } from '../../../../lib/queue/postgres/open.js'
 import { schemaSql } from '../../../../lib/queue/postgres/schema.js'
-import { functionsVersion, toHex } from '../../../../lib/queue/postgres/wire.js'
+import { functionsVersion } from '../../../../lib/queue/postgres/wire.js'
 import { fileTimeoutMs } from '../../../fixtures/limits.js'
 import { commitOf, releases } from '../../../fixtures/release.js'
 import { until } from '../../../fixtures/until.js'
 import { noPostgres, postgres, sql } from '../../fixtures/postgres.js'
 import { asRole, createRoles, outdatedDumps, restoreDump } from '../fixtures/dumps.js'
-import {
-  after,
-  begin,
-  failure,
-  job,
-  openAs,
-  receiving,
-  releasedEngine,
-  success,
-  TestSchema,
-} from '../fixtures/engines.js'
+import { after, begin, failure, job, openAs, releasedEngine, success, TestSchema } from '../fixtures/engines.js'
 
 t.setTimeout(fileTimeoutMs)
 
-const rejection = /no longer has the functions that this process calls: restart it with telepathine 1\.9\.0 or later/
+const rejection = /no longer has the functions that this process calls: restart it with telepathine 2\.0\.0 or later/
 
 const migrate = ({ url, name }: TestSchema): Promise<unknown> => sql(url, schemaSql(name))
 
-/** Resolves to the names of the routines that are neither current, nor the same as their current version. */
+/** Resolves to the names of the routines whose version isn't among the supported ones. */
 async function oldRoutines(schema: TestSchema): Promise<string[]> {
-  const rows = await schema.sql<{ name: string }>(`select proname as name from pg_proc old
-    where pronamespace = '@'::regnamespace and not exists(select from pg_proc where pronamespace = old.pronamespace
-      and proname = regexp_replace(old.proname, '_4$', '_${functionsVersion}') and proname ~ '_${functionsVersion}$'
-      and prosrc = old.prosrc)
-    order by proname`)
+  const rows = await schema.sql<{ name: string }>(`select proname as name from pg_proc
+    where pronamespace = '@'::regnamespace and proname !~ '_(6|${functionsVersion})$' order by proname`)
   return rows.map(({ name }) => name)
 }
 
-const rejecting = 'call_2 call_3 call_5 enqueue_2 enqueue_3 enqueue_5 place_2 place_3 place_5 step'.split(' ')
+const rejecting = [...['call', 'enqueue', 'place'].flatMap((name) => [2, 3, 4, 5].map((it) => `${name}_${it}`)), 'step']
 
 t.test('replacing the functions of earlier releases', { skip: noPostgres ?? false }, async (t) => {
-  // These tests need a release whose schema is out of date, and 1.9.0 is the latest one.
-  const [server, released] = await Promise.all([postgres(), releasedEngine(commitOf('1.9.0'))])
+  const [server, released] = await Promise.all([postgres(), releasedEngine()])
   t.teardown(() => server.remove())
   await createRoles(server)
   const createdByPrevious = async (t: Test) => {
@@ -63,14 +49,14 @@ t.test('replacing the functions of earlier releases', { skip: noPostgres ?? fals
   })
 
   for (const { version } of releases.slice(2)) {
-    await t.test(`no code from release ${version} is left after an upgrade`, async (t) => {
+    await t.test(`no unsupported code from release ${version} is left after an upgrade`, async (t) => {
       const { schema } = await restoreDump(t, server, version)
       await migrate(asRole(schema, 'keeper'))
       t.strictSame(await oldRoutines(schema), rejecting)
     })
   }
 
-  await t.test('no code is left in a schema that was upgraded before', async (t) => {
+  await t.test('no unsupported code is left in a schema that was upgraded before', async (t) => {
     for (const version of outdatedDumps) {
       const { schema } = await restoreDump(t, server, version)
       await sql(schema.url, released.schemaSql(schema.name))
@@ -79,34 +65,35 @@ t.test('replacing the functions of earlier releases', { skip: noPostgres ?? fals
     }
   })
 
-  for (const version of outdatedDumps.slice(0, -1)) {
-    await t.test(`release 1.9.0 must restart if it started on the schema of ${version}`, async (t) => {
-      const { schema } = await restoreDump(t, server, version)
-      const plain = asRole(schema, 'plain')
-      const old = await openAs(t, released.open, plain)
-      await old.add(job('before'))
-      await migrate(asRole(schema, 'keeper'))
-      await t.rejects(old.add(job('refused')), { code: 'ERR_QUEUE', message: rejection })
-      const restarted = await openAs(t, released.open, plain)
-      await restarted.add(job('after'))
-      const received = await receiving(restarted)
-      await until(() => received.length === 2)
-      t.match(received, [{ token: 'before' }, { token: 'after' }])
+  for (const upgrades of [['2.0.0', 'this release'], ['this release']]) {
+    await t.test(`release 1.9.0 fails loudly and changes nothing after ${upgrades.join(' and ')}`, async (t) => {
+      const { open: openUnsupported } = await releasedEngine(commitOf('1.9.0'))
+      const { schema } = await restoreDump(t, server, '1.9.0')
+      const old = await openAs(t, openUnsupported, schema)
+      await old.stores.change('s', 'k', { value: { bytes: success, expiresAt: Infinity } })
+      if (upgrades.length > 1) await sql(schema.url, released.schemaSql(schema.name))
+      await migrate(schema)
+      const refusal = { code: 'ERR_QUEUE', message: rejection }
+      await t.rejects(old.add(job('refused')), refusal)
+      await t.rejects(old.stores.change('s', 'k', { value: { bytes: failure, expiresAt: Infinity } }), refusal)
+      await t.rejects(openAs(t, openUnsupported, schema), refusal)
+      const { stores } = await openAs(t, open, schema)
+      t.same([...(await stores.get('s', 'k'))!.bytes], [...success])
     })
   }
 
-  await t.test('every function of release 1.9.0 is kept for the statements that are running', async (t) => {
+  await t.test('the functions of the previous release are unchanged', async (t) => {
     const { schema } = await createdByPrevious(t)
     const list = () =>
       schema.sql(
-        `select proname, oid from pg_proc where pronamespace = '@'::regnamespace and proname ~ '_4$' order by 1`,
+        `select oid, prosrc from pg_proc where pronamespace = '@'::regnamespace and proname ~ '_6$' order by 1`,
       )
     const before = await list()
     await migrate(schema)
-    t.strictSame(await list(), before, 'a function that is missing has changed its signature')
+    t.strictSame(await list(), before)
   })
 
-  await t.test('a statement of release 1.9.0 that is running during an upgrade succeeds', async (t) => {
+  await t.test('a statement of the previous release that is running during an upgrade succeeds', async (t) => {
     const { schema, old } = await createdByPrevious(t)
     await old.add(job('before'))
     const tool = await begin(t, schema, schemaSql(schema.name))
@@ -118,7 +105,7 @@ t.test('replacing the functions of earlier releases', { skip: noPostgres ?? fals
     t.equal(await adding, 'stored')
   })
 
-  await t.test('an upgrade locks no table of release 1.9.0 against writes', async (t) => {
+  await t.test('an upgrade locks no table of the previous release against writes', async (t) => {
     const { schema } = await createdByPrevious(t)
     const tables = await schema.sql<{ it: string }>(`select '@.' || tablename it from pg_tables where schemaname = '@'`)
     await begin(t, schema, `lock ${tables.map(({ it }) => it).join()} in row exclusive mode`)
@@ -141,12 +128,13 @@ t.test('replacing the functions of earlier releases', { skip: noPostgres ?? fals
 
     await openAs(t, open, asRole(schema, 'keeper'))
     t.strictSame([before.length, await listOwn()], [own.length, before])
-    for (const view of ['through_v4', 'waiting']) t.ok((await schema.sql(`select from @.${view}`)).length > 0, view)
-    await t.rejects(schema.sql('select from public.through_v1'), { message: rejection })
+    t.ok((await schema.sql('select from @.waiting')).length > 0)
+    for (const view of ['public.through_v1', '@.through_v4'])
+      await t.rejects(schema.sql(`select from ${view}`), { message: rejection })
     t.equal(await (await openAs(t, open, asRole(schema, 'plain'))).add(job('a')), 'stored')
   })
 
-  await t.test('jobs of release 1.9.0 are unchanged by an upgrade in every state, and then run', async (t) => {
+  await t.test('jobs of the previous release are unchanged by an upgrade in every state, and then run', async (t) => {
     const { schema, old } = await createdByPrevious(t)
     const held: Delivery[] = []
     for (const token of ['done', 'dead', 'held']) await old.add(job(token))
@@ -156,9 +144,7 @@ t.test('replacing the functions of earlier releases', { skip: noPostgres ?? fals
     await old.finish(held[0]!, success)
     await old.bury(held[1]!, failure)
     for (const token of ['ready', 'failed']) await old.add(job(token))
-    // Cancel the job in the way that release 1.9.0 does.
-    const cancellation = [{ token: 'failed', is_dead: false, keep: 60_000, outcome: toHex(failure) }]
-    await schema.sql(`call @.call_4('abort_some', $1, null, null)`, [JSON.stringify(cancellation)])
+    await old.control.cancel('failed', failure)
     await old.add(job('delayed', { delayMs: 3_600_000 }))
     await old.add(job('blocked', after('held')))
     // A transaction has the job in the inbox, where no process can move it until the commit.
