@@ -198,17 +198,17 @@ create table "telepathine".full_ranges (
   lowest text collate "C",
   made_by bigint,
   highest text collate "C" not null,
-  group_concurrency integer not null,
   expires bigint not null,
   primary key (service, rank, lowest, made_by)
 ) with (autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_threshold = 1000);
 
 create table "telepathine".openings (
   service bytea,
+  rank smallint,
   grp text collate "C",
   made_by bigint,
   expires bigint not null,
-  primary key (service, grp, made_by)
+  primary key (service, rank, grp, made_by)
 ) with (autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_threshold = 1000);
 end if;
 
@@ -1006,44 +1006,41 @@ declare
   walked record := walk_full_7(share, at_rank, from_group, to_group, 4);
   first_group text collate "C" := walked.highest;
   last_group text collate "C";
-  opening record;
+  open_group text collate "C";
 begin
   if walked.passed < 4 then return first_group; end if;
   select least(highest, to_group collate "C") into last_group from full_ranges
   where service = share.service and rank = at_rank and lowest <= first_group and highest > first_group
-    and group_concurrency = share.group_concurrency and expires between now_ms and (date_part('epoch', clock_timestamp()) * 1000)::bigint + 1000
+    and expires between now_ms and (date_part('epoch', clock_timestamp()) * 1000)::bigint + 1000
   order by lowest desc limit 1;
   if not found then
     walked := walk_full_7(share, at_rank, first_group, to_group, null);
-    if walked.passed >= 50 then
-      delete from full_ranges where ctid = any(array(select ctid from full_ranges where service = share.service and expires < now_ms for update skip locked));
+    if walked.passed >= 50 and not exists(select from processes where id < 'ffffffff-0000-0000-0000-000000000000') then
+      delete from full_ranges where ctid = any(array(select ctid from full_ranges where service = share.service and rank = at_rank and expires < now_ms for update skip locked));
       insert into full_ranges values (share.service, at_rank, from_group, txid_current(), walked.highest,
-        share.group_concurrency, (date_part('epoch', clock_timestamp()) * 1000)::bigint + 1000) on conflict do nothing;
+        (date_part('epoch', clock_timestamp()) * 1000)::bigint + 1000) on conflict do nothing;
     end if;
     return walked.highest;
   end if;
-  for opening in select ctid, grp from openings
-    where service = share.service and grp > first_group and grp <= last_group order by grp
-  loop
-    if not (select count(*) from (select from grouped where service = share.service
-  and grp = opening.grp and state = 'held' limit share.group_concurrency) held) >= share.group_concurrency then
-      if exists(select from grouped where service = share.service and state = 'ready' and rank = at_rank and grp = opening.grp) then
-        return coalesce((select grp from grouped where service = share.service and state = 'ready' and rank = at_rank and grp > first_group and grp < opening.grp
-          order by grp desc limit 1), first_group);
-      end if;
-      continue when exists(select from generate_series(33, 43) other
-        where (select true from grouped where service = share.service and state = 'ready' and rank = other and grp = opening.grp limit 1));
-    end if;
-    delete from openings where ctid = any(array(select ctid from openings where ctid = opening.ctid for update skip locked));
-  end loop;
-  return last_group;
+  with first_open as (select grp from openings opening
+    where service = share.service and rank = at_rank and grp > first_group and grp <= last_group and not (select count(*) from (select from grouped where service = share.service
+  and grp = opening.grp and state = 'held' limit share.group_concurrency) held) >= share.group_concurrency
+      and (select true from grouped where service = share.service and state = 'ready' and rank = at_rank and grp = opening.grp limit 1)
+    order by grp limit 1),
+  passed as (delete from openings where ctid = any(array(select ctid from openings where service = share.service and rank = at_rank and grp > first_group and grp <= last_group and grp < coalesce((table first_open), '~') for update skip locked)))
+  select grp into open_group from first_open;
+  if not found then return last_group; end if;
+  return coalesce((select grp from grouped where service = share.service and state = 'ready' and rank = at_rank and grp > first_group and grp < open_group
+    order by grp desc limit 1), first_group);
 end$$;
 
 create function "telepathine".reopen_7(job_ids bigint[]) returns void language plpgsql as $$
 begin
   if (select true from full_ranges order by service limit 1) is null then return; end if;
-  insert into openings select service, grp, txid_current(), (date_part('epoch', clock_timestamp()) * 1000)::bigint + 3000 from grouped
-  where id = any(job_ids) and (select true from full_ranges where service = grouped.service limit 1)
+  with ranges as materialized (select distinct service, rank from full_ranges),
+  changed as materialized (select service, grp from grouped where id = any(job_ids))
+  insert into openings select service, rank, grp, txid_current(), (date_part('epoch', clock_timestamp()) * 1000)::bigint + 3000
+  from changed join ranges using (service)
   on conflict do nothing;
 end$$;
 
@@ -1213,8 +1210,9 @@ begin
       end loop;
     end if;
     taken := cardinality(places);
-    if taken > 0 then insert into takers values (want.service, want.taker) on conflict do nothing; end if;
-    return query with held as (
+    return query with listed as (
+      insert into takers select want.service, want.taker where taken > 0 on conflict do nothing),
+    held as (
       update jobs set state = 'held', holder = want.taker, turn = turn + 1,
         is_parked = rank between 11 and 32,
         due = case when rank between 11 and 32 then now_ms else due end

@@ -176,7 +176,7 @@ export const jobRates: Note = {
     'Graphile Worker runs 24 from a local queue of 500. Timing stops when the last handler starts.',
   tradeOff:
     "Telepathine stores every job's result, whereas Graphile Worker deletes finished jobs. The rest of the gap " +
-    "comes from the queue's worker thread, and from sending each process's queries over a single connection.",
+    "comes from sending each process's queries over a single connection.",
 }
 
 export const jobDelay: Note = {
@@ -186,8 +186,7 @@ export const jobDelay: Note = {
     'Both use the same PostgreSQL server, which syncs every commit, and an idle worker in a second process. Each is ' +
     'warmed up with 500 jobs. BullMQ wakes its worker with `NOTIFY`, and telepathine with a peer-to-peer message.',
   tradeOff:
-    "The extra latency is mostly overhead. Some of it comes from the queue's worker thread, which renews a job's " +
-    'lease even while its handler blocks the event loop.',
+    'The extra latency is mostly overhead: one general SQL function adds and claims jobs, in batches of any size.',
 }
 
 export const quietGroup: Note = {
@@ -234,9 +233,7 @@ export const keyv: Note = {
     'Both adapters run behind Keyv without a cache, on the same PostgreSQL server, which syncs every commit. ' +
     'Telepathine combines the operations from one event loop iteration into one SQL statement. @keyv/postgres runs ' +
     'one statement per operation, although you can batch them yourself with `getMany` and `setMany`.',
-  tradeOff:
-    "The gap is pure overhead: every operation passes through the batching code and the queue's worker thread, " +
-    'which is there for locks and jobs.',
+  tradeOff: 'The gap is pure overhead: even a single operation passes through the batching code and an SQL procedure.',
 }
 
 export const redisStore: Note = {
@@ -260,7 +257,7 @@ export const sessionRead: Note = {
     'renews the session with a write on every request, and with `disableTouch` it never does. Telepathine renews ' +
     'these sessions at most once a minute, so no renewal happens during the measurement. That favors telepathine, ' +
     'because a visitor who pauses for longer would cause a write too.',
-  tradeOff: "The gap is pure overhead: every read passes through the queue's worker thread.",
+  tradeOff: 'The gap is pure overhead: every read passes through the batching code and an SQL procedure.',
 }
 
 export const sessionWrite: Note = {
@@ -271,7 +268,7 @@ export const sessionWrite: Note = {
     'connect-pg-simple saves it unconditionally.',
   tradeOff:
     "The conditional write makes logout reliable, because a request that is still in flight can't restore the " +
-    "session by saving it. The rest of the gap is overhead from the queue's worker thread.",
+    'session by saving it. The rest of the gap is overhead, as for reads.',
 }
 
 export const locks: Note = {

@@ -1,5 +1,7 @@
 import { once } from 'node:events'
-import { setImmediate as nextTurn } from 'node:timers/promises'
+import { setImmediate as nextTurn, scheduler } from 'node:timers/promises'
+import { syncBuiltinESMExports } from 'node:module'
+import timers from 'node:timers'
 import pg from 'pg'
 
 /** If a queue has another statement to send, it does so within this many event loop iterations. */
@@ -26,6 +28,15 @@ export class CountedDatabase {
 
   constructor(url: string) {
     this.#url = url
+    // The engine avoids fake timers, so make the clocks that it uses virtual too.
+    process.uptime = () => performance.now() / 1_000
+    Object.assign(timers, { setTimeout, clearTimeout })
+    syncBuiltinESMExports()
+    scheduler.wait = (ms, { signal } = {}) =>
+      new Promise((resolve) => {
+        const timer = setTimeout(resolve, ms)
+        signal?.addEventListener('abort', () => clearTimeout(timer))
+      })
   }
 
   /**

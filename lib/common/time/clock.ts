@@ -99,7 +99,7 @@ const realSetTimeout = systemTimeout
  * Whether `clock` is the system clock and a test has installed fake timers, in which case its timers might never fire.
  */
 export function hasFakeTimers(clock: Clock): boolean {
-  return clock === systemClock && setTimeout !== realSetTimeout && !createsRealTimers()
+  return clock === systemClock && setTimeout !== realSetTimeout && !createsRealTimers(setTimeout, clearTimeout)
 }
 
 /** Returns the clock's timers, which also fire in real time if a test has installed fake timers. */
@@ -118,14 +118,14 @@ export function withRealTimers(clock: Clock): Pick<Clock, 'after'> {
 }
 
 /**
- * Whether the global `setTimeout` creates real timers, as it does when a tracing agent merely wraps it. Returns false
+ * Whether a `setTimeout` function creates real timers, as it does when a tracing agent merely wraps it. Returns false
  * for fake timers, and if the runtime can't list active timers.
  */
-function createsRealTimers(): boolean {
+export function createsRealTimers(set: typeof setTimeout, clear: typeof clearTimeout): boolean {
   const before = countRealTimers()
-  const timer = setTimeout(() => undefined, 1)
+  const timer = set(() => undefined, 1)
   const after = countRealTimers()
-  clearTimeout(timer)
+  clear(timer)
   return after > before
 }
 

@@ -1,6 +1,8 @@
 import { outsideRequest } from '../../common/async/context.js'
 import { createDebug } from '../../common/debug.js'
-import { getFailureInfo } from '../failures.js'
+import { TelepathineError } from '../../common/errors.js'
+import { getFailureInfo, withFailureInfo } from '../failures.js'
+import { statementTimeoutMs } from './connection.js'
 import type { Database } from './database.js'
 import type { ProcessLease } from './lease.js'
 import { leaseMs } from './sql/define.js'
@@ -113,7 +115,8 @@ export class BatchRunner {
   /** Runs one batch, and resolves to whether another can follow immediately. */
   async #runBatch(): Promise<boolean> {
     const { database, lease, keepMs } = this.#deps
-    const isReconciliation = this.#isReconcileDue || lease.checkTerm() === undefined
+    const [term, startedAt] = [lease.checkTerm(), realClock.now()]
+    const isReconciliation = this.#isReconcileDue || term === undefined
     const sweeps = this.#isSweepDue || undefined
     const reconcileArgs = isReconciliation && { peers: [...lease.state.peers] }
     const args = {
@@ -131,6 +134,11 @@ export class BatchRunner {
     let events: BatchEvents
     try {
       events = groupEvents(await database.call('step', args))
+      // A suspension doesn't count toward the statement's timeout, but other processes may have taken over these jobs.
+      if (realClock.now() - startedAt > statementTimeoutMs && (term === undefined || term !== lease.checkTerm())) {
+        const error = new TelepathineError('ERR_QUEUE', 'PostgreSQL: the lease expired before the response was read')
+        throw withFailureInfo(error, { isTransient: true })
+      }
     } catch (error) {
       log('%O', error)
       this.#failedAt = realClock.now()

@@ -81,6 +81,26 @@ t.test('an engine in the calling thread', { skip: noPostgres ?? false }, async (
     await until(() => received.length === 2)
   })
 
+  await t.test('a job is not delivered if the lease expired before its claim was read', async (t) => {
+    const schema = new TestSchema(server.url)
+    // This engine keeps its lease in the calling thread, so a block has the same effect as a suspension.
+    const [stalled, heir] = [await schema.open(t), await openAs(t, open, schema)]
+    await heir.add(job('a'))
+    stalled.intercept = async (args, send) => {
+      const response = await send()
+      if (!args.includes('wants')) return response
+      stalled.intercept = undefined
+      await heir.control.cancel('a', failure)
+      block(8_500)
+      return response
+    }
+    const received = await receiving(stalled.engine)
+    await until(() => stalled.intercept === undefined)
+    await heir.add(job('b'))
+    await until(() => received.length > 0)
+    t.equal(received[0]?.token, 'b')
+  })
+
   await t.test('a statement in flight survives a block that outlasts its timeout', async (t) => {
     const store = await openStore(t, new TestSchema(server.url))
     const write = store.set('k', 1)
@@ -109,14 +129,24 @@ t.test('an engine in the calling thread', { skip: noPostgres ?? false }, async (
     await t.resolves(openStore(t, new TestSchema(url, name)))
   })
 
+  await t.test("the application's parser for text doesn't apply", async (t) => {
+    const parser = pg.types.getTypeParser(pg.types.builtins.TEXT)
+    t.teardown(() => pg.types.setTypeParser(pg.types.builtins.TEXT, parser))
+    pg.types.setTypeParser(pg.types.builtins.TEXT, (text) => ({ text }))
+    const store = await openStore(t, new TestSchema(server.url))
+    await store.set('k', 1)
+    t.equal(await store.get('k'), 1)
+  })
+
   await t.test('advancing fake timers fails no write and no lock', async (t) => {
     const { url, name } = new TestSchema(server.url)
     await using queue = await openQueue(url, { name })
-    const clock = sinon.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'Date', 'performance'] })
+    const clock = sinon.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'Date', 'performance', 'hrtime'] })
     const write = queue.lock('l', async ({ signal }) => {
       const written = queue.store('s').set('k', 1)
       for (let turn = 0; turn < 20; turn++) await nextTurn().then(() => clock.tick(60_000))
       await written
+      await queue.lock('checks the lease', () => undefined)
       return signal.aborted
     })
     t.equal(await write.finally(() => clock.restore()), false)

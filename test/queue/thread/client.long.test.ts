@@ -30,6 +30,16 @@ t.test('the worker thread of a PostgreSQL queue', { skip: noPostgres ?? skipWith
   const run = async (cwd: string, args: string[], NODE_OPTIONS?: string): Promise<string> =>
     (await promisify(execFile)(process.execPath, args, { cwd, env: { ...childEnv(), NODE_OPTIONS } })).stdout.trim()
 
+  await t.test('the queue works if fake timers were installed before the package was imported', async (t) => {
+    // The waiting process learns of the release only by polling, which needs a real timer.
+    const program = `require('node:test').mock.timers.enable({ apis: ['setTimeout'] })
+      Promise.all([${opened()}, ${opened()}]).then(([holder, waiter]) => holder.lock('fake', async () => {
+        void waiter.lock('fake', () => console.log('granted'))
+        await waiter.store('s').set('k', 1)
+      }))`
+    t.equal(await run(t.testdir(), ['-e', program]), 'granted')
+  })
+
   await t.test('does not spawn threads recursively if a preloaded file opens a queue', async (t) => {
     const cwd = t.testdir({
       // The `threadId` check stops the recursion if each thread does spawn another one.

@@ -13,7 +13,7 @@ const groupId = (number: number): string => String(number).padStart(5, '0')
 /** Keeps the stored ranges from expiring, so that a missing opening can't go unnoticed. */
 const extendRangesSql = `update @.full_ranges set expires = ${nowMs} + 1000`
 
-/** Starts a worker that holds one job in each group with an even number. Each of them has another job waiting. */
+/** Starts a worker that holds one job in each group with an even number. Each has two more waiting, by priority. */
 async function crowded(t: Test, schema: TestSchema, groups: number) {
   const tapped = await schema.open(t)
   const { engine } = tapped
@@ -21,7 +21,8 @@ async function crowded(t: Test, schema: TestSchema, groups: number) {
   const newJob = (group: number, more?: Partial<NewJob>) =>
     job(`${group} ${added++}`, { group: groupId(group), ...more })
   await engine.groups.setLimits('s', { groupConcurrency: 1 })
-  await Promise.all(Array.from({ length: 2 * groups }, (_, at) => engine.add(newJob(2 * (at % groups)))))
+  for (const priority of [3, 3, 0])
+    await Promise.all(Array.from({ length: groups }, (_, at) => engine.add(newJob(2 * at, { priority }))))
   const held = new Set<Delivery>()
   const consumer = await engine.consume('s', 10 * groups, (delivery) => held.add(delivery))
   await until(async () => held.size === groups && (await schema.sql('select from @.full_ranges')).length > 0)
@@ -95,6 +96,7 @@ t.test('claims among many full groups', { skip: noPostgres ?? false }, async (t)
         await until(async () => (await countUnsettled(schema, 1)) === 0)
       }
     }
+    tapped.intercept = undefined
     await engine.groups.setLimits('s', { groupConcurrency: 2 })
     await t.resolves(
       until(async () => (await countUnsettled(schema, 2)) === 0),
@@ -102,12 +104,26 @@ t.test('claims among many full groups', { skip: noPostgres ?? false }, async (t)
     )
   })
 
-  await t.test('a job that the previous release adds starts when the range has expired', async (t) => {
+  await t.test('no range is stored while a process on the previous release has the queue open', async (t) => {
     const schema = new TestSchema(server.url)
-    const old = await openAs(t, (await releasedEngine()).open, schema)
     const { held, newJob } = await crowded(t, schema, 120)
+    const old = await openAs(t, (await releasedEngine()).open, schema)
     await old.add(newJob(101))
-    await t.resolves(until(() => held.size === 121))
+    await until(() => held.size === 121)
+    await schema.sql('delete from @.full_ranges')
+    await countClaimReads(schema)
+    t.strictSame(await schema.sql('table @.full_ranges'), [])
+  })
+
+  await t.test('a claim reads an opening only once if its group has jobs of another priority', async (t) => {
+    const schema = new TestSchema(server.url)
+    const { engine, consumer, newJob } = await crowded(t, schema, 120)
+    await consumer.stop()
+    await Promise.all(Array.from({ length: 1_000 }, (_, at) => engine.add(newJob(0, { group: `00100-${at}` }))))
+    for (const _ of [1, 2]) await countClaimReads(schema, extendRangesSql)
+    const { claimed, entries } = await countClaimReads(schema, extendRangesSql)
+    t.equal(claimed, 10)
+    t.ok(entries < 500, `${entries} index entries`)
   })
 
   await t.test('expired hints are removed', async (t) => {
