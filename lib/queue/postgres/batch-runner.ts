@@ -1,10 +1,9 @@
 import { outsideRequest } from '../../common/async/context.js'
 import { createDebug } from '../../common/debug.js'
-import { TelepathineError } from '../../common/errors.js'
-import { getFailureInfo, withFailureInfo } from '../failures.js'
-import { statementTimeoutMs } from './connection.js'
+import { getFailureInfo } from '../failures.js'
 import type { Database } from './database.js'
 import type { ProcessLease } from './lease.js'
+import { safeLeaseMs } from './lease-keeper.js'
 import { leaseMs } from './sql/define.js'
 import { groupEvents, type BatchArguments, type BatchEvents } from './wire.js'
 import { realClock } from './timers.js'
@@ -134,11 +133,6 @@ export class BatchRunner {
     let events: BatchEvents
     try {
       events = groupEvents(await database.call('step', args))
-      // A suspension doesn't count toward the statement's timeout, but other processes may have taken over these jobs.
-      if (realClock.now() - startedAt > statementTimeoutMs && (term === undefined || term !== lease.checkTerm())) {
-        const error = new TelepathineError('ERR_QUEUE', 'PostgreSQL: the lease expired before the response was read')
-        throw withFailureInfo(error, { isTransient: true })
-      }
     } catch (error) {
       log('%O', error)
       this.#failedAt = realClock.now()
@@ -150,6 +144,12 @@ export class BatchRunner {
     if (isReconciliation) {
       lease.recordReconciliation()
       this.#checkLeaseExpiry(events)
+    }
+    // After a suspension, other processes may have taken over the jobs that this response assigns or confirms. Ignore
+    // them, and let a reconciliation requeue those that this process still holds.
+    if (realClock.now() - startedAt > safeLeaseMs && (term === undefined || term !== lease.checkTerm())) {
+      events = { ...events, job: [], answer: events.answer?.filter(([, answer]) => answer === 'dead') ?? [] }
+      this.reconcile()
     }
     this.#isSweepDue ||= events.unswept !== undefined
     this.#isBatchRequested ||= this.#isSweepDue

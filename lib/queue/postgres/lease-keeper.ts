@@ -15,7 +15,7 @@ const retryDelayMs = 250
  * How long this process relies on a lease renewal. It is shorter than the lease, so that functions running under a lock
  * have time to finish before another process can acquire it.
  */
-const safeLeaseMs = leaseMs - 2_000
+export const safeLeaseMs = leaseMs - 2_000
 /**
  * How long to wait for a response on the lease connection before probing the server. The probe opens a spare connection
  * to check whether the statement is still running.

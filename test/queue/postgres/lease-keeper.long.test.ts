@@ -85,20 +85,19 @@ t.test('an engine in the calling thread', { skip: noPostgres ?? false }, async (
     const schema = new TestSchema(server.url)
     // This engine keeps its lease in the calling thread, so a block has the same effect as a suspension.
     const [stalled, heir] = [await schema.open(t), await openAs(t, open, schema)]
-    await heir.add(job('a'))
     stalled.intercept = async (args, send) => {
       const response = await send()
       if (!args.includes('wants')) return response
       stalled.intercept = undefined
-      await heir.control.cancel('a', failure)
+      await heir.control.cancel('canceled', failure)
       block(8_500)
       return response
     }
-    const received = await receiving(stalled.engine)
-    await until(() => stalled.intercept === undefined)
-    await heir.add(job('b'))
+    await heir.add(job('canceled'))
+    const [received, added] = await Promise.all([receiving(stalled.engine), stalled.engine.add(job('added'))])
+    t.equal(added, 'stored', 'the rest of the response is still valid')
     await until(() => received.length > 0)
-    t.equal(received[0]?.token, 'b')
+    t.match(received, { length: 1, 0: { token: 'added', attempt: 1 } })
   })
 
   await t.test('a statement in flight survives a block that outlasts its timeout', async (t) => {
