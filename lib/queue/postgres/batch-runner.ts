@@ -35,6 +35,11 @@ export interface BatchRunnerDeps {
   readonly database: Database
   readonly lease: ProcessLease
   readonly keepMs: number
+  /**
+   * Whether to ignore jobs that are received after the lease has expired. With a borrowed pool, a mere block of the
+   * event loop ends the lease, and an ignored job would lose an attempt without having run.
+   */
+  readonly ignoresLateClaims: boolean
   /** Called once a second, before this process's state is reconciled with the database. */
   readonly onTick: () => void
   /** Called after all participants have received the events of a batch. */
@@ -147,7 +152,8 @@ export class BatchRunner {
     }
     // After a suspension, other processes may have taken over the jobs that this response assigns or confirms. Ignore
     // them, and let a reconciliation requeue those that this process still holds.
-    if (realClock.now() - startedAt > safeLeaseMs && (term === undefined || term !== lease.checkTerm())) {
+    const isLate = this.#deps.ignoresLateClaims && realClock.now() - startedAt > safeLeaseMs
+    if (isLate && (term === undefined || term !== lease.checkTerm())) {
       events = { ...events, job: [], answer: events.answer?.filter(([, answer]) => answer === 'dead') ?? [] }
       this.reconcile()
     }

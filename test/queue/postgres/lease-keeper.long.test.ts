@@ -81,24 +81,35 @@ t.test('an engine in the calling thread', { skip: noPostgres ?? false }, async (
     await until(() => received.length === 2)
   })
 
-  await t.test('a job is not delivered if the lease expired before its claim was read', async (t) => {
-    const schema = new TestSchema(server.url)
-    // This engine keeps its lease in the calling thread, so a block has the same effect as a suspension.
-    const [stalled, heir] = [await schema.open(t), await openAs(t, open, schema)]
-    stalled.intercept = async (args, send) => {
-      const response = await send()
-      if (!args.includes('wants')) return response
-      stalled.intercept = undefined
-      await heir.control.cancel('canceled', failure)
-      block(8_500)
-      return response
-    }
-    await heir.add(job('canceled'))
-    const [received, added] = await Promise.all([receiving(stalled.engine), stalled.engine.add(job('added'))])
-    t.equal(added, 'stored', 'the rest of the response is still valid')
-    await until(() => received.length > 0)
-    t.match(received, { length: 1, 0: { token: 'added', attempt: 1 } })
-  })
+  for (const [isBorrowed, expected] of [
+    [false, ['added']],
+    [true, ['canceled', 'added']],
+  ] as const) {
+    await t.test(
+      `a claim that is read after the lease has expired is ${isBorrowed ? 'kept' : 'ignored'}`,
+      async (t) => {
+        const schema = new TestSchema(server.url)
+        // This engine keeps its lease in the calling thread, so a block has the same effect as a suspension.
+        const [stalled, heir] = [await schema.open(t, 60_000, { isBorrowed }), await openAs(t, open, schema)]
+        stalled.intercept = async (args, send) => {
+          const response = await send()
+          if (!args.includes('wants')) return response
+          stalled.intercept = undefined
+          await heir.control.cancel('canceled', failure)
+          block(8_500)
+          return response
+        }
+        await heir.add(job('canceled'))
+        const [received, added] = await Promise.all([receiving(stalled.engine), stalled.engine.add(job('added'))])
+        t.equal(added, 'stored', 'the rest of the response is still valid')
+        await until(() => received.length >= expected.length)
+        t.strictSame(
+          received.map(({ token }) => token),
+          expected,
+        )
+      },
+    )
+  }
 
   await t.test('a statement in flight survives a block that outlasts its timeout', async (t) => {
     const store = await openStore(t, new TestSchema(server.url))
