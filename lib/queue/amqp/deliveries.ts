@@ -169,9 +169,10 @@ export class BrokerDeliveries {
       await opened.prefetch(Math.min(consumer.concurrency, maxPrefetch))
       const { consumerTag } = await opened.consume(queue, (message) => {
         // A null message means that the queue was deleted. The restarted consumer creates it again.
-        if (message !== null) return void this.#onMessage(consumer, opened, message)
-        connection.queues.invalidate(queue)
-        opened.close().catch(() => undefined)
+        if (message === null) {
+          connection.queues.invalidate(queue)
+          opened.close().catch(() => undefined)
+        } else void this.#onMessage(consumer, opened, message)
       })
       tag = consumerTag
     })

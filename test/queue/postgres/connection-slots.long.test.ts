@@ -12,7 +12,7 @@ import { Relay } from '../../fixtures/relay.js'
 import { freePorts } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
 import { captureWarnings } from '../../fixtures/warnings.js'
-import { noPgbouncer, password, pgbouncer, postgres, sql } from '../fixtures/postgres.js'
+import { disconnectRole, noPgbouncer, password, pgbouncer, postgres, sql } from '../fixtures/postgres.js'
 import { job, success, type Tapped, TestSchema } from './fixtures/engines.js'
 
 t.setTimeout(fileTimeoutMs)
@@ -200,7 +200,7 @@ t.test('failures while the PostgreSQL server stays up', options, async (t) => {
     const warnings = await captureWarnings(async () => {
       for (const round of ['a new schema', 'without pg_proc']) {
         const queue = await openQueue(url.replace('//telepathine:', '//app:'))
-        await sql(url, `select pg_terminate_backend(pid, 5000) from pg_stat_activity where usename = 'app'`)
+        await disconnectRole(url, 'app')
         t.equal(await endOf(queue.store('s').update('a', () => round)), 'done', round)
         await queue.close()
         await sql(url, 'revoke select on pg_proc from public')

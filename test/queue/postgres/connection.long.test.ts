@@ -6,7 +6,7 @@ import { Dispatcher, openQueue } from '../../../lib/work/index.js'
 import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { Relay } from '../../fixtures/relay.js'
 import { until } from '../../fixtures/until.js'
-import { noPostgres, password, postgres, sql } from '../fixtures/postgres.js'
+import { disconnectRole, noPostgres, password, postgres, sql } from '../fixtures/postgres.js'
 import { job, TestSchema } from './fixtures/engines.js'
 
 t.setTimeout(fileTimeoutMs)
@@ -34,8 +34,7 @@ t.test('with a read-only PostgreSQL server', { skip: noPostgres ?? false }, asyn
     )
     const setReadOnly = async (isOn: boolean): Promise<void> => {
       await sql(server.url, `alter role ${name} set default_transaction_read_only = ${isOn}`)
-      if (isOn)
-        await sql(server.url, `select pg_terminate_backend(pid, 5000) from pg_stat_activity where usename = '${name}'`)
+      if (isOn) await disconnectRole(server.url, name)
     }
     return { name, url: server.url.replace('//telepathine:', `//${name}:`), setReadOnly }
   }

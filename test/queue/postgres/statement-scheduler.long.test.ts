@@ -5,7 +5,7 @@ import type { Delivery } from '../../../lib/queue/engine.js'
 import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { Relay } from '../../fixtures/relay.js'
 import { until } from '../../fixtures/until.js'
-import { noPgbouncer, noPostgres, password, pgbouncer, postgres, sql } from '../fixtures/postgres.js'
+import { disconnectRole, noPgbouncer, noPostgres, password, pgbouncer, postgres, sql } from '../fixtures/postgres.js'
 import { job, receiving, success, TestSchema } from './fixtures/engines.js'
 
 t.setTimeout(fileTimeoutMs)
@@ -119,12 +119,12 @@ t.test('during a database failure', { skip: noPostgres ?? false }, async (t) => 
   const engine = await open({ connectionString }, { name: schema.name, keepMs: 60_000 })
   t.teardown(() => engine.close().then(() => server.remove()))
   const received = await receiving(engine, 1_000)
-  const disconnect = `select pg_terminate_backend(pid, 5000) from pg_stat_activity where usename = 'app'`
   const full = `create function @.full() returns trigger language plpgsql as $$begin raise disk_full; end$$;
     create trigger is_full before insert on @.jobs execute function @.full();
     create trigger is_full before insert on @.entries execute function @.full();
     create trigger is_full before insert on @.blobs execute function @.full()`
-  const changeRole = (change: string) => () => schema.sql(`alter role app ${change}`).then(() => schema.sql(disconnect))
+  const changeRole = (change: string) => () =>
+    schema.sql(`alter role app ${change}`).then(() => disconnectRole(schema.url, 'app'))
   const resetRole = (change: string) => () => schema.sql(`alter role app ${change}`)
 
   const faults: [name: string, message: RegExp, begin: () => unknown, end: () => unknown][] = [

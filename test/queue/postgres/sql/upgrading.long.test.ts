@@ -147,6 +147,8 @@ t.test('replacing the functions of earlier releases', { skip: noPostgres ?? fals
     await old.control.cancel('failed', failure)
     await old.add(job('delayed', { delayMs: 3_600_000 }))
     await old.add(job('blocked', after('held')))
+    // Postpone the periodic check of its dependency, which would change the row.
+    await schema.sql(`update @.jobs set due = due + 3600000 where state = 'blocked'`)
     // A transaction has the job in the inbox, where no process can move it until the commit.
     const staging = `insert into @.inbox values (nextval('@.serials'), 'staged', 's', '', 10, false)`
     const client = await begin(t, schema, staging)
