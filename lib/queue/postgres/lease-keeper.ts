@@ -43,7 +43,7 @@ export interface LeaseState {
 }
 
 /**
- * Owns the lease connection, and does what must go on while the event loop is blocked: it renews the lease, and
+ * Owns the lease connection, and does what must continue while the event loop is blocked: it renews the lease, and
  * releases locks. It therefore runs in a worker thread, unless the queue borrows its connections.
  */
 export class LeaseKeeper {

@@ -3,6 +3,7 @@ import type { Worker } from 'node:worker_threads'
 import pg from 'pg'
 import sinon from 'sinon'
 import t, { type Test } from 'tap'
+import { ConnectionSlot } from '../../../lib/queue/postgres/connection-slots.js'
 import { open } from '../../../lib/queue/postgres/open.js'
 import { openQueue } from '../../../lib/work/index.js'
 import { fileTimeoutMs } from '../../fixtures/limits.js'
@@ -110,6 +111,15 @@ t.test('an engine in the calling thread', { skip: noPostgres ?? false }, async (
       },
     )
   }
+
+  await t.test('a failed connection is replaced even if the other thread never frees the spare', async (t) => {
+    const pool = new pg.Pool({ connectionString: server.url })
+    const slot = new ConnectionSlot({ pool, isBorrowed: false, end: () => pool.end() }, BigInt64Array.of(1n))
+    t.teardown(() => slot.close())
+    const run = (text: string) => slot.use(5_000, ({ query }) => query(text), 30_000)
+    await t.rejects(run('select 1 / 0'), /division by zero/)
+    t.strictSame(await run("select 'works'"), [['works']])
+  })
 
   await t.test('a statement in flight survives a block that outlasts its timeout', async (t) => {
     const store = await openStore(t, new TestSchema(server.url))
